@@ -164,8 +164,8 @@ fn measured(name: &str, turns: usize, mut run: impl FnMut()) {
     }
 }
 
-/// Ten processes on one register that is never set twice alike. Operation `n` happens at its moment; it begins and
-/// ends up to ten operations around it.
+/// Ten processes on one register that is never set twice alike. Operation `n` happens at its moment; it
+/// begins and ends up to ten operations around it.
 fn registers(count: u64) -> History {
     let mut rng = Rng::from_seed(1);
     let mut held = Value::Nil;

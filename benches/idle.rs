@@ -1,5 +1,6 @@
-//! Memory and CPU time per idle peer: 1,000 peers on the memory network and 200 on loopback TCP, each connected to one
-//! hub. Everything runs in this process, so a TCP peer's figures include its endpoint and both ends of its connection.
+//! Memory and CPU time per idle peer: 1,000 peers on the memory network and 200 on loopback TCP, each
+//! connected to one hub. Everything runs in this process, so a TCP peer's figures include its endpoint and
+//! both ends of its connection.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,12 +1,14 @@
-//! A heartbeat each 5 ms beside a bulk transfer of 64 MiB, over real sockets and a real link of the kernel's: three network
-//! namespaces in a row, of which the outer ones send at 400 Mbit/s at most and the middle one adds 5 ms each way.
+//! A heartbeat each 5 ms beside a bulk transfer of 64 MiB, over real sockets and a real link of the kernel's:
+//! three network namespaces in a row, of which the outer ones send at 400 Mbit/s at most and the middle one
+//! adds 5 ms each way.
 //!
-//! `cargo bench -p quorate-benches --bench lanes`. It needs `unshare`, `ip` and `tc` with the disciplines `tbf` and
-//! `netem`, and says `skipped` where it can't have them. Without `netem` alone the link has no latency, which the rows'
-//! name says: an idle round trip is nearly nothing there, and nothing beside a transfer comes near it. Beside ours stand
-//! an idle link, heartbeats in one queue with the transfer, and what the link itself does to heartbeats beside a transfer
-//! that never fills its queue: two bare connections, of which one writes at nine tenths of the rate.
-//! `crates/net/tests/lanes.rs` has the same in exact time.
+//! `cargo bench -p quorate-benches --bench lanes`. It needs `unshare`, `ip` and `tc` with the disciplines
+//! `tbf` and `netem`, and says `skipped` where it can't have them. Without `netem` alone the link has no
+//! latency, which the rows' name says: an idle round trip is nearly nothing there, and nothing beside a
+//! transfer comes near it. Beside ours stand an idle link, heartbeats in one queue with the transfer, and
+//! what the link itself does to heartbeats beside a transfer that never fills its queue: two bare
+//! connections, of which one writes at nine tenths of the rate. `crates/net/tests/lanes.rs` has the same in
+//! exact time.
 
 use std::pin::{Pin, pin};
 use std::process::{Child, Command, Stdio};
@@ -36,8 +38,8 @@ const EVERY: Duration = Duration::from_millis(5);
 const BEAT: [u8; 40] = [7; 40];
 const TURNS: usize = 5;
 const TURN_MAX: Duration = Duration::from_secs(60);
-/// Which part a process inside the namespaces plays, what latency the link has got, and where the receiver listens: the
-/// endpoint, and the bare sockets.
+/// Which part a process inside the namespaces plays, what latency the link has got, and where the receiver
+/// listens: the endpoint, and the bare sockets.
 const PART: &str = "QUORATE_LANES_PART";
 const LATENCY: &str = "QUORATE_LANES_LATENCY";
 const ENDPOINT: &str = "10.77.2.2:7700";
@@ -176,8 +178,8 @@ fn compare() {
     versus(&name, ours, paced, "bare-paced-to-nine-tenths", "ms_p99");
 }
 
-/// The 99th percentile of heartbeat round trips in milliseconds: for a second, or for as long as a snapshot on the other
-/// lane takes.
+/// The 99th percentile of heartbeat round trips in milliseconds: for a second, or for as long as a snapshot
+/// on the other lane takes.
 async fn heartbeats(lane: Lane, snapshot: Option<Lane>) -> f64 {
     let sender = Endpoint::builder(CLUSTER, SENDER).config(config()).peer(RECEIVER, ENDPOINT);
     let sender = Arc::new(sender.bind("10.77.1.2:0").await.expect("the address is this namespace's"));
@@ -232,7 +234,8 @@ async fn send_snapshot(sender: &Endpoint, lane: Lane) {
     sender.call(RECEIVER, last).await.expect("the receiver answers");
 }
 
-/// The same over two bare connections, the transfer paced below the link's rate: nobody can be quicker beside it.
+/// The same over two bare connections, the transfer paced below the link's rate: nobody can be quicker beside
+/// it.
 async fn bare_heartbeats() -> f64 {
     let bare = async |what| {
         let mut stream = TcpStream::connect(BARE).await.expect("the receiver listens");

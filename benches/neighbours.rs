@@ -1,9 +1,9 @@
-//! What bad peers cost the others: the 99th percentile of calls to an honest peer, alone and while three bad ones are
-//! called too, over real sockets. One of them reads slowly, one shook hands and has been silent since, and one accepts and
-//! never answers. Meanwhile a fourth calls this node, and never reads an answer.
+//! What bad peers cost the others: the 99th percentile of calls to an honest peer, alone and while three bad
+//! ones are called too, over real sockets. One of them reads slowly, one shook hands and has been silent
+//! since, and one accepts and never answers. Meanwhile a fourth calls this node, and never reads an answer.
 //!
-//! `cargo bench -p quorate-benches --bench neighbours`. Every call to a bad peer must end by its deadline, or the run
-//! fails, and so it does if all of that takes more memory than it may. It takes about 25 seconds.
+//! `cargo bench -p quorate-benches --bench neighbours`. Every call to a bad peer must end by its deadline, or
+//! the run fails, and so it does if all of that takes more memory than it may. It takes about 25 seconds.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -40,7 +40,8 @@ const BAD_DEADLINE: Duration = Duration::from_millis(200);
 /// How late the timers of a busy machine may be.
 const LATE_MAX: Duration = Duration::from_secs(1);
 const PACE: Duration = Duration::from_millis(1);
-/// In KiB: a full queue for each bad peer, of requests from the last of them, and what the measuring itself takes.
+/// In KiB: a full queue for each bad peer, of requests from the last of them, and what the measuring itself
+/// takes.
 const GROWN_MAX: f64 = (64 << 10) as f64;
 
 struct Answers;
@@ -57,7 +58,8 @@ fn main() {
     let (_honest, caller) = runtime.block_on(start());
     runtime.block_on(p99(&caller));
     let (before, mut ended) = (resident_kib(), 0);
-    // The two cases cannot alternate: the slow peer drains its backlog for seconds, and the others are redialled.
+    // The two cases cannot alternate: the slow peer drains its backlog for seconds, and the others are
+    // redialled.
     let [alone] = medians(TURNS, [&mut || runtime.block_on(p99(&caller))]);
     let mut turn = async || {
         let bad = Bad::call(&caller);

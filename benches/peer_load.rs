@@ -1,4 +1,5 @@
-//! The command line and the workload that the programs in `d-engine` and `hiqlite` share. `kv/peer_program.rs` starts them.
+//! The command line and the workload that the programs in `d-engine` and `hiqlite` share.
+//! `kv/peer_program.rs` starts them.
 
 use std::time::Duration;
 

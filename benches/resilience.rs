@@ -1,7 +1,7 @@
 //! The CPU cost of a successful call under each resilience policy, versus other crates.
 //!
-//! Each peer reads the clock that it has by default. The `default-clock` rows call `check_now`, which needs no feature. The
-//! other rows name the clock that they pass in.
+//! Each peer reads the clock that it has by default. The `default-clock` rows call `check_now`, which needs
+//! no feature. The other rows name the clock that they pass in.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -158,8 +158,8 @@ fn compare_with_clock(name: &str, threads: usize, run: impl Fn(u64) + Sync) {
     compare(name, threads, "system-clock-alone", run, |_| keep(SystemClock.now()));
 }
 
-/// A window of a minute that always has so many records in it: what a call costs, and what is held. Where they are few, nearly
-/// every call is the first of its slice.
+/// A window of a minute that always has so many records in it: what a call costs, and what is held. Where
+/// they are few, nearly every call is the first of its slice.
 fn windows() {
     for records in [100_u64, 10_000, 60_000] {
         let mut made = None;
@@ -387,8 +387,8 @@ fn pipelines() {
     let run_service = |_: u64| keep(once(service.clone()));
     let run_blocking = |_: u64| keep(blocking.call_blocking(|_| Ok::<_, Infallible>(()), |_| {}));
 
-    // A tower stack isn't shared but cloned, and its rate limit can't be: so each call clones the stack below that, and
-    // the rate limit is left out of it.
+    // A tower stack isn't shared but cloned, and its rate limit can't be: so each call clones the stack below
+    // that, and the rate limit is left out of it.
     let tps = tower::retry::budget::TpsBudget::new(Duration::from_secs(10), 10, 0.2);
     let circuit = tower_resilience_circuitbreaker::CircuitBreakerLayer::builder()
         .sliding_window_size(100)

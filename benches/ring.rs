@@ -1,9 +1,10 @@
-//! Placement of 21-byte keys versus pingora-ketama, hashring, consistent_hash and anchorhash. `hash-only-limit` only
-//! hashes the key, which is the lower bound for any placement.
+//! Placement of 21-byte keys versus pingora-ketama, hashring, consistent_hash and anchorhash.
+//! `hash-only-limit` only hashes the key, which is the lower bound for any placement.
 //!
-//! Times are CPU time per key, with keys looked up back to back so that independent lookups overlap. Rings have 160
-//! virtual nodes per node. Generic peers use the fastest hasher for these keys; anchorhash also runs with its default.
-//! pingora-ketama's version 2 sorts on several threads, so its builds count all threads and are also timed by wall clock.
+//! Times are CPU time per key, with keys looked up back to back so that independent lookups overlap. Rings
+//! have 160 virtual nodes per node. Generic peers use the fastest hasher for these keys; anchorhash also runs
+//! with its default. pingora-ketama's version 2 sorts on several threads, so its builds count all threads and
+//! are also timed by wall clock.
 //!
 //! `cargo bench -p quorate-benches --bench ring -- lookup` runs the groups whose name contains `lookup`.
 
@@ -272,7 +273,8 @@ fn replicas(nodes: u32, keys: &[Key]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// By how much the keys that move, of a million, differ from the ideal share. Leaving undoes joining, so it moves the same.
+/// By how much the keys that move, of a million, differ from the ideal share. Leaving undoes joining, so it
+/// moves the same.
 fn movements(nodes: u32) -> Result<(), Failure> {
     if !selected("ring/movement") {
         return Ok(());
@@ -346,8 +348,8 @@ fn builds() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Sixteen nodes that join one after the other, beside building each of these rings: some of the updates find as many lines as
-/// they need, and others have to cut the ring anew.
+/// Sixteen nodes that join one after the other, beside building each of these rings: some of the updates find
+/// as many lines as they need, and others have to cut the ring anew.
 fn runs() -> Result<(), Failure> {
     if !selected("ring/build/run") {
         return Ok(());

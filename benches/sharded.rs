@@ -1,5 +1,5 @@
-//! How long a split and a merge of the default sizes keep a command waiting, at a round trip of 80 ms. Three durable servers run in
-//! one process, with the default timing.
+//! How long a split and a merge of the default sizes keep a command waiting, at a round trip of 80 ms. Three
+//! durable servers run in one process, with the default timing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

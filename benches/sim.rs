@@ -1,5 +1,5 @@
-//! Simulation speed for a five-node Raft cluster: under random faults with simulated disks, clients and invariants, and
-//! idle. There is no peer, because other simulators run whole async runtimes.
+//! Simulation speed for a five-node Raft cluster: under random faults with simulated disks, clients and
+//! invariants, and idle. There is no peer, because other simulators run whole async runtimes.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Raft under faults: every invariant checked after every event, and progress demanded once the faults end.
 //!
-//! `QUORATE_SEEDS=0..10000 cargo test --release -p quorate-tests --test integration raft_simulation::` runs many more seeds;
-//! `QUORATE_SEED=17 cargo test …` replays one.
+//! `QUORATE_SEEDS=0..10000 cargo test --release -p quorate-tests --test integration raft_simulation::` runs
+//! many more seeds; `QUORATE_SEED=17 cargo test …` replays one.
 
 use quorate_sim::{Run, Seeds, Violation, World};
 use quorate_tests::invariants;
@@ -65,8 +65,8 @@ fn raft_keeps_its_invariants_under_faults() {
 fn raft_survives_operator_actions() {
     let replay = "cargo test --release -p quorate-tests --test integration raft_survives";
     check(replay, |run, invariants| operate(run, invariants), EXPECTED);
-    // A removed node raises the term without PreVote; a node is demoted before it hears of the upgrade;
-    // the address of a refused change shows in the member list; a node answers in the step in which it crashes.
+    // A removed node raises the term without PreVote; a node is demoted before it hears of the upgrade; the
+    // address of a refused change shows in the member list; a node answers in the step in which it crashes.
     for seed in [748, 34_351, 22_591, 71_168] {
         Seeds::exactly(seed..seed + 1, replay).check(|run| operate(run, invariants::register));
     }
@@ -104,7 +104,8 @@ fn tasks(seed: u64) -> u64 {
     failure.expect_err("it says that it fails").tasks
 }
 
-/// These hashes pin the traces. An unintended change means that a run took another course, on this machine or another.
+/// These hashes pin the traces. An unintended change means that a run took another course, on this machine or
+/// another.
 #[test]
 fn golden_hashes_hold() {
     let hash = |seed| Seeds::exactly(seed..seed + 1, REPLAY).run(scenario).unwrap().hash;

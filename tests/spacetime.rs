@@ -1,5 +1,5 @@
-//! Draws a leader change in a simulated Raft cluster of five, whose leader is partitioned and then crashes. `cargo run
-//! --example spacetime [FILE]` writes the SVG, by default to `target/spacetime.svg`.
+//! Draws a leader change in a simulated Raft cluster of five, whose leader is partitioned and then crashes.
+//! `cargo run --example spacetime [FILE]` writes the SVG, by default to `target/spacetime.svg`.
 
 use std::error::Error;
 use std::path::PathBuf;

@@ -1,7 +1,9 @@
-//! Generates pairs of types, and runs commands, calls and updates of each pair through a cluster in which one node has the new type.
+//! Generates pairs of types, and runs commands, calls and updates of each pair through a cluster in which one
+//! node has the new type.
 //!
-//! No case may stop a node, make replicas differ, or lose a value that was read back. A refusal is right only if the old type cannot
-//! read the value, or if an update has no place for a field. Raft's `generated_types` does the same for the type of a state.
+//! No case may stop a node, make replicas differ, or lose a value that was read back. A refusal is right only
+//! if the old type cannot read the value, or if an update has no place for a field. Raft's `generated_types`
+//! does the same for the type of a state.
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on stops where it stands")]
 
 mod calls;

@@ -1,7 +1,8 @@
-//! The tower service beside tower's p2c, over the same backends, with the same load metric and 64 requests in flight.
+//! The tower service beside tower's p2c, over the same backends, with the same load metric and 64 requests in
+//! flight.
 //!
-//! Each turn runs in a Tokio runtime that also runs our background task, so its CPU time is included. tower's balancer
-//! is used directly, without the `Buffer` that sharing it between tasks would need.
+//! Each turn runs in a Tokio runtime that also runs our background task, so its CPU time is included. tower's
+//! balancer is used directly, without the `Buffer` that sharing it between tasks would need.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -46,7 +47,8 @@ where
     let runtime =
         || tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime starts");
     let (our_runtime, peer_runtime) = (runtime(), runtime());
-    // Successes are then reported to outlier detection several times in each turn, so no median leaves that cost out.
+    // Successes are then reported to outlier detection several times in each turn, so no median leaves that
+    // cost out.
     let mut config = Config::from(policy);
     config.outliers.every = Duration::from_millis(200);
     let balancer = our_runtime.block_on(async { Balancer::new(config) }).expect("valid config");

@@ -8,8 +8,9 @@ use quorate_core::StoreId;
 use super::vectors::{Both, raise};
 use super::{CRDTS, compare};
 
-/// Causal delivery as the textbook has it, over vectors of crdts: a message is ready if it is its sender's next and all
-/// else that it names was delivered; whenever one is delivered, all that wait are looked at again.
+/// Causal delivery as the textbook has it, over vectors of crdts: a message is ready if it is its sender's
+/// next and all else that it names was delivered; whenever one is delivered, all that wait are looked at
+/// again.
 #[derive(Clone, Default)]
 struct Textbook {
     delivered: VClock<u128>,
@@ -34,8 +35,8 @@ impl Textbook {
     }
 }
 
-/// The members of a group broadcast in turns, each after it has delivered what was before; a node receives all that, in
-/// order or the last first.
+/// The members of a group broadcast in turns, each after it has delivered what was before; a node receives
+/// all that, in order or the last first.
 pub(crate) fn rows(count: u128) {
     let mut both = Both::default();
     (1..=count).for_each(|actor| raise(&mut both, actor, 10));

@@ -1,4 +1,5 @@
-//! Hybrid clocks versus uhlc, version vectors and causal delivery versus crdts, and interval tree clocks versus itc.
+//! Hybrid clocks versus uhlc, version vectors and causal delivery versus crdts, and interval tree clocks
+//! versus itc.
 
 mod causal;
 mod hybrid;

@@ -15,8 +15,8 @@ pub(crate) fn raise(both: &mut Both, actor: u128, count: u64) {
     both.1.apply(crdts::Dot::new(actor, count));
 }
 
-/// Pairs of vectors that relate like this: the same random actors for all, and counts that differ in one to three
-/// random places, so that neither crate can learn where.
+/// Pairs of vectors that relate like this: the same random actors for all, and counts that differ in one to
+/// three random places, so that neither crate can learn where.
 fn pairs(actors: &[u128], relation: Causality, rng: &mut Rng) -> Vec<[Both; 2]> {
     let mut pairs = Vec::new();
     // Many, but no more than fit into the first cache.

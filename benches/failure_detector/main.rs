@@ -1,8 +1,8 @@
-//! Failure detectors: the CPU cost of a heartbeat, of φ and of watching 10,000 peers, and the detection time at equal
-//! false-positive rates.
+//! Failure detectors: the CPU cost of a heartbeat, of φ and of watching 10,000 peers, and the detection time
+//! at equal false-positive rates.
 //!
-//! Detection times come from replayed traces and depend only on the seeds. Set `SEEDS` (0 skips them), `FIRST_SEED` and
-//! `BEATS` (the trace length) in the environment to change them.
+//! Detection times come from replayed traces and depend only on the seeds. Set `SEEDS` (0 skips them),
+//! `FIRST_SEED` and `BEATS` (the trace length) in the environment to change them.
 
 mod quality;
 
@@ -86,8 +86,8 @@ fn costs() {
     versus("failure_detector/phi", our_cost, their_cost, PEER, "ns_cpu/op");
 
     let fixed = Config::for_detection_within(Duration::from_secs(5)).every(Duration::from_secs(1));
-    // Waits for little more than an interval, as the default does after some hours on a good network: each heartbeat comes
-    // just before its deadline.
+    // Waits for little more than an interval, as the default does after some hours on a good network: each
+    // heartbeat comes just before its deadline.
     let tight = Config { aim: Aim::Level(Method::Chen, 0.1), ..Config::default() };
     for (name, config, arrivals) in [
         ("check/peers=10000", &fixed, Arrivals::InGroups),
@@ -111,8 +111,8 @@ enum Arrivals {
     Apart,
 }
 
-/// Watches 10,000 peers for a while: CPU nanoseconds a peer and second for all that time itself brings, sending
-/// included, and for one heartbeat. Timers go off to the millisecond, as those of the driver do.
+/// Watches 10,000 peers for a while: CPU nanoseconds a peer and second for all that time itself brings,
+/// sending included, and for one heartbeat. Timers go off to the millisecond, as those of the driver do.
 fn checks(config: &Config, arrivals: Arrivals) -> (f64, f64) {
     let mut watcher = Watcher::new(NodeId::new(0), config.clone(), Time::ZERO)
         .unwrap_or_else(|error| panic!("the configuration is good: {error}"));

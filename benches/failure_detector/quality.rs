@@ -1,9 +1,10 @@
 //! Detection time at a given false-positive rate, on the second half of each trace and on a fresh trace.
 //!
-//! - **Calibrated**: each detector's threshold is set on the first half. Rows are medians over the seeds. A threshold holds
-//!   its rate only approximately, so the observed rates are printed too, as is the trace on which ours does worst.
-//! - **Equal mistakes**: each classical detector is calibrated on the scored trace itself, to make no more false positives
-//!   than ours did there. Rows are for the trace on which ours does worst.
+//! - **Calibrated**: each detector's threshold is set on the first half. Rows are medians over the seeds. A
+//!   threshold holds its rate only approximately, so the observed rates are printed too, as is the trace on
+//!   which ours does worst.
+//! - **Equal mistakes**: each classical detector is calibrated on the scored trace itself, to make no more
+//!   false positives than ours did there. Rows are for the trace on which ours does worst.
 
 use std::ops::Range;
 

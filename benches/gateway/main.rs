@@ -1,8 +1,9 @@
 //! The example gateway beside HAProxy with `leastconn`, under wrk on loopback.
 //!
-//! It needs Linux, two cores, `haproxy`, `wrk` and `taskset`. Each proxy runs one thread on the first core. wrk and the
-//! five backends share the other cores. Both proxies reuse connections, check health, retry on another backend, cap
-//! their load and add forwarding headers. The gateway also has a circuit breaker and records metrics.
+//! It needs Linux, two cores, `haproxy`, `wrk` and `taskset`. Each proxy runs one thread on the first core.
+//! wrk and the five backends share the other cores. Both proxies reuse connections, check health, retry on
+//! another backend, cap their load and add forwarding headers. The gateway also has a circuit breaker and
+//! records metrics.
 //!
 //! The binary runs itself as the gateway, and serves the backends. `SECONDS_PER_TURN` defaults to 1.
 

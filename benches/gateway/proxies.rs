@@ -33,7 +33,8 @@ impl Proxy {
         Self { address: address.expect("the gateway prints its address"), child, _config: config }
     }
 
-    /// HAProxy without logging. It inherits its listener as standard input, so it accepts connections at once.
+    /// HAProxy without logging. It inherits its listener as standard input, so it accepts connections at
+    /// once.
     pub(crate) fn haproxy(backends: &[SocketAddr], core: &str) -> Self {
         let mut config = HAPROXY.to_owned();
         for (index, address) in backends.iter().enumerate() {

@@ -14,7 +14,8 @@ pub(crate) struct Report {
 
 /// Keeps `CONNECTIONS` requests in flight, 64 by default. Panics if any request fails.
 ///
-/// wrk corrects its latencies for coordinated omission, so a slow response also counts for the requests that it delayed.
+/// wrk corrects its latencies for coordinated omission, so a slow response also counts for the requests that
+/// it delayed.
 pub(crate) fn run(proxy: &Proxy) -> Report {
     let script = file(SCRIPT);
     let mut wrk = Command::new(std::env::var_os("QUORATE_WRK").unwrap_or_else(|| "wrk".into()));

@@ -1,7 +1,7 @@
 //! Timing and output shared by the benchmarks.
 //!
-//! A comparison prints a `versus` row, in which a ratio above 1 means that ours is better. A figure without a peer
-//! prints as `measure NAME value=… unit=…`.
+//! A comparison prints a `versus` row, in which a ratio above 1 means that ours is better. A figure without a
+//! peer prints as `measure NAME value=… unit=…`.
 //!
 //! ```
 //! use quorate_benches::{Better, Row};
@@ -209,7 +209,8 @@ pub fn runtime() -> Runtime {
     Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("threads can be started")
 }
 
-/// Whether `name` contains the filter given as in `cargo bench --bench ring -- lookup`. `--list` selects nothing.
+/// Whether `name` contains the filter given as in `cargo bench --bench ring -- lookup`. `--list` selects
+/// nothing.
 ///
 /// The name counts as ending in a slash, so that `clients=1/` selects `clients=1` and not `clients=16`.
 pub fn selected(name: &str) -> bool {

@@ -32,8 +32,8 @@ impl Drop for Process {
     }
 }
 
-/// Loopback addresses that were free a moment ago. No address is returned twice, because the child that got it first may not
-/// have bound it yet.
+/// Loopback addresses that were free a moment ago. No address is returned twice, because the child that got
+/// it first may not have bound it yet.
 pub fn free_addresses<const N: usize>() -> [SocketAddr; N] {
     static RETURNED: Mutex<BTreeSet<SocketAddr>> = Mutex::new(BTreeSet::new());
     let mut returned = RETURNED.lock().expect("no holder panics");

@@ -1,8 +1,9 @@
-//! What one remote call costs its client and three durable members together: instructions, allocations, allocated bytes and
-//! system calls.
+//! What one remote call costs its client and three durable members together: instructions, allocations,
+//! allocated bytes and system calls.
 //!
-//! It needs Valgrind. Instructions are those outside the kernel. `CALLS` (32,768), `KEYS` (50,000) and `HISTORY_BYTES` (the default
-//! limit) size a row. `PROFILES` names a directory that keeps each row's profile, for `callgrind_annotate`.
+//! It needs Valgrind. Instructions are those outside the kernel. `CALLS` (32,768), `KEYS` (50,000) and
+//! `HISTORY_BYTES` (the default limit) size a row. `PROFILES` names a directory that keeps each row's
+//! profile, for `callgrind_annotate`.
 
 #[path = "../../crates/kv/tests/allocations/workload.rs"]
 mod workload;

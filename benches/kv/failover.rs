@@ -22,7 +22,8 @@ pub(crate) trait Cluster {
     type Client: Client;
 
     fn start() -> Self;
-    /// A client with its own connections. If the store leaves the choice to its clients, it starts at member `number % 3`.
+    /// A client with its own connections. If the store leaves the choice to its clients, it starts at member
+    /// `number % 3`.
     fn connect(&self, number: usize) -> Self::Client;
     /// The leader, if all members are running and healthy.
     async fn leader(&self) -> Option<usize>;
@@ -78,7 +79,8 @@ pub(crate) fn run() {
     );
     check_open_files(clients);
     let (etcd_name, mut ours, mut peer) = (crate::Etcd::name(), Vec::new(), Vec::new());
-    // Fresh clusters need no warm-up turn, which `alternate` would add. The end of a runtime ends its clients.
+    // Fresh clusters need no warm-up turn, which `alternate` would add. The end of a runtime ends its
+    // clients.
     for seed in 0..turns {
         for is_ours in [seed % 2 == 1, seed % 2 == 0] {
             eprintln!("turn {} of {turns}: {}", seed + 1, if is_ours { "quorate" } else { &etcd_name });

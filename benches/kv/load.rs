@@ -93,8 +93,8 @@ pub(crate) async fn measure_load(clients: &[impl Client], operation: Operation, 
     }
 }
 
-/// The 99th percentile of the milliseconds until a watcher has a value. Puts are due at a fixed rate, and the time counts
-/// from then.
+/// The 99th percentile of the milliseconds until a watcher has a value. Puts are due at a fixed rate, and the
+/// time counts from then.
 pub(crate) async fn delivery(connections: &[impl Watcher]) -> f64 {
     let (each, puts) = (WATCHERS / connections.len(), turn().div_duration_f64(PUT_INTERVAL) as u32);
     let mut streams = Vec::new();

@@ -1,5 +1,5 @@
-//! The key-value store on redb, as three processes on loopback with synced logs, beside etcd, d-engine and hiqlite.
-//! The leaderless store is measured here too, beside the key-value store and etcd.
+//! The key-value store on redb, as three processes on loopback with synced logs, beside etcd, d-engine and
+//! hiqlite. The leaderless store is measured here too, beside the key-value store and etcd.
 //!
 //! | Filter | Measures |
 //! |---|---|
@@ -18,16 +18,17 @@
 //! | `kv/failover` | delivery times, server memory, lost leases, and missed or repeated events, as 500 clients with 100 watches and a lease each go through three leader kills; needs Linux, and runs only if the filter names it |
 //! | `kv/scale` | one member's operations and memory at 1 and 10 million keys; runs only if the filter names it |
 //!
-//! `QUORATE_ETCD` names etcd 3.5, as `env $(.ci/servers forky)` sets it. `QUORATE_D_ENGINE` and `QUORATE_HIQLITE` name the programs in
-//! `benches/d-engine` and `benches/hiqlite`; without them, those rows are skipped. `MILLIS_PER_TURN` defaults to 10,000, and
-//! to 15,000 for `kv/node`. Our members and the clients of ours and etcd use mimalloc, or with `--no-default-features` the system's allocator.
+//! `QUORATE_ETCD` names etcd 3.5, as `env $(.ci/servers forky)` sets it. `QUORATE_D_ENGINE` and
+//! `QUORATE_HIQLITE` name the programs in `benches/d-engine` and `benches/hiqlite`; without them, those rows
+//! are skipped. `MILLIS_PER_TURN` defaults to 10,000, and to 15,000 for `kv/node`. Our members and the
+//! clients of ours and etcd use mimalloc, or with `--no-default-features` the system's allocator.
 //!
-//! `quorum` takes `TURNS` (5, at least 1), `MILLIS_PER_TURN` (2,000) and `ETCD_ATTEMPT_MILLIS`, which also limits an attempt of a leaderless
-//! put. It needs `sh`.
+//! `quorum` takes `TURNS` (5, at least 1), `MILLIS_PER_TURN` (2,000) and `ETCD_ATTEMPT_MILLIS`, which also
+//! limits an attempt of a leaderless put. It needs `sh`.
 //!
-//! `kv/failover` takes `CLIENTS` (500), `WATCHES_PER_CLIENT` (100), `PUTS_PER_SECOND` (500), `TURNS` (5, at least 1) and
-//! `ETCD_ATTEMPT_MILLIS` (250), after which a put to etcd is retried. A turn takes about 25 s for each store, plus setup.
-//! `ulimit -n` must be at least three times `CLIENTS`, plus 256.
+//! `kv/failover` takes `CLIENTS` (500), `WATCHES_PER_CLIENT` (100), `PUTS_PER_SECOND` (500), `TURNS` (5, at
+//! least 1) and `ETCD_ATTEMPT_MILLIS` (250), after which a put to etcd is retried. A turn takes about 25 s
+//! for each store, plus setup. `ulimit -n` must be at least three times `CLIENTS`, plus 256.
 
 #[path = "../raft/etcd.rs"]
 mod etcd;

@@ -1,4 +1,5 @@
-//! Three nodes of a peer and their clients, which run in a separate program: `benches/d-engine` or `benches/hiqlite`.
+//! Three nodes of a peer and their clients, which run in a separate program: `benches/d-engine` or
+//! `benches/hiqlite`.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};

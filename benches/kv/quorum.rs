@@ -1,4 +1,5 @@
-//! The leaderless store at `QUORUM` and `ONE`, beside our kv and etcd, also while one node is killed or paused.
+//! The leaderless store at `QUORUM` and `ONE`, beside our kv and etcd, also while one node is killed or
+//! paused.
 //!
 //! Each fault gets new clusters, so that no store is still catching up while another is measured.
 

@@ -1,7 +1,7 @@
 //! Membership beside foca on a simulated network: false positives, detection time and traffic.
 //!
-//! The figures are in simulated time and do not depend on the machine. Each is the median of `TURNS` seeds, by
-//! default one, because a scenario with slow nodes takes about two minutes of CPU time.
+//! The figures are in simulated time and do not depend on the machine. Each is the median of `TURNS` seeds,
+//! by default one, because a scenario with slow nodes takes about two minutes of CPU time.
 
 mod cluster;
 mod nodes;
@@ -40,7 +40,8 @@ fn main() {
     }
 }
 
-/// Returns how long it takes, in whole seconds, until nodes that start together with one seed all know each other.
+/// Returns how long it takes, in whole seconds, until nodes that start together with one seed all know each
+/// other.
 fn join(size: usize) -> f64 {
     let mut rng = Rng::from_seed(0);
     let mut cluster = SimulatedNetwork::start(Ours::strangers(size, &mut rng), rng);
@@ -100,8 +101,8 @@ fn with_slow_nodes<N: Node>(slowness: Slowness, seed: u64) -> [f64; 6] {
     ]
 }
 
-/// Crashes five healthy nodes, two seconds apart. Returns the median time until the first healthy node has removed
-/// one, and until all have.
+/// Crashes five healthy nodes, two seconds apart. Returns the median time until the first healthy node has
+/// removed one, and until all have.
 fn detection<N: Node>(
     cluster: &mut SimulatedNetwork<N>,
     size: usize,

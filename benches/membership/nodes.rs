@@ -1,5 +1,6 @@
-//! Both protocols with their LAN defaults: a probe every second, a 500 ms timeout, three helpers, gossip to three
-//! members every 200 ms, a sync or announcement every 30 s, and at least `4 * log10(n)` seconds of suspicion.
+//! Both protocols with their LAN defaults: a probe every second, a 500 ms timeout, three helpers, gossip to
+//! three members every 200 ms, a sync or announcement every 30 s, and at least `4 * log10(n)` seconds of
+//! suspicion.
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddrV4};

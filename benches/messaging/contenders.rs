@@ -1,5 +1,5 @@
-//! The same work on each broker. Each has one consumer, which fetches up to [`BATCH`] messages at a time and does not
-//! wait for an acknowledgement's confirmation before it fetches again.
+//! The same work on each broker. Each has one consumer, which fetches up to [`BATCH`] messages at a time and
+//! does not wait for an acknowledgement's confirmation before it fetches again.
 
 use std::sync::Arc;
 
@@ -52,8 +52,8 @@ impl Contender for Ours {
     }
 }
 
-/// The producers share one pipelined connection, so that Redis syncs once for many of them. The consumer acknowledges
-/// a whole batch with one command, and deletes nothing.
+/// The producers share one pipelined connection, so that Redis syncs once for many of them. The consumer
+/// acknowledges a whole batch with one command, and deletes nothing.
 #[derive(Clone)]
 pub(crate) struct RedisStreams {
     writer: MultiplexedConnection,

@@ -1,11 +1,12 @@
-//! Benchmarks of `quorate-messaging`. The peers need `redis-server` and `nats-server`, which it starts on loopback.
+//! Benchmarks of `quorate-messaging`. The peers need `redis-server` and `nats-server`, which it starts on
+//! loopback.
 //!
 //! - `messaging/queue`: publish, consume and acknowledge, beside Redis Streams and JetStream.
 //! - `messaging/adapter`: the JetStream broker beside the same work in async-nats.
 //! - `messaging/backlog`: peak memory with 10 million stored messages. It needs 4 GB of disk.
 //!
-//! The files go under `target/tmp`, or in the directory named by `SCRATCH`, which must be on a real disk. `BACKLOG`
-//! sets the number of stored messages.
+//! The files go under `target/tmp`, or in the directory named by `SCRATCH`, which must be on a real disk.
+//! `BACKLOG` sets the number of stored messages.
 
 mod backlog;
 mod contenders;

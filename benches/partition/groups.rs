@@ -1,4 +1,5 @@
-//! The CPU and memory of idle Raft groups. Three nodes run in this process, each with one transport and one log.
+//! The CPU and memory of idle Raft groups. Three nodes run in this process, each with one transport and one
+//! log.
 
 use std::error::Error;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Benchmarks of `quorate-partition`: lookups beside a `BTreeMap`, the time to plan a rebalance, and idle Raft groups.
+//! Benchmarks of `quorate-partition`: lookups beside a `BTreeMap`, the time to plan a rebalance, and idle
+//! Raft groups.
 
 mod groups;
 mod lookup;

@@ -102,7 +102,8 @@ async fn peer(pool: &PgPool) -> Result {
     producers.join_all().await.into_iter().collect()
 }
 
-/// The peer keeps finished jobs. They are deleted outside the timed part, so that they do not slow its next turn.
+/// The peer keeps finished jobs. They are deleted outside the timed part, so that they do not slow its next
+/// turn.
 async fn check_and_clear_peer(pool: &PgPool) -> Result {
     let done = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM apalis.jobs WHERE status = 'Done'");
     assert_eq!(done.fetch_one(pool).await?, MESSAGES as i64);

@@ -1,6 +1,8 @@
-//! Queues, topics and events from 1 and 16 processes, empty and with ten million rows, on a server whose commits take 5 ms.
+//! Queues, topics and events from 1 and 16 processes, empty and with ten million rows, on a server whose
+//! commits take 5 ms.
 //!
-//! Each process is a `Postgres` with its own pool. The server's files go in `TMPDIR`, which must be on a real disk with 15 GB free.
+//! Each process is a `Postgres` with its own pool. The server's files go in `TMPDIR`, which must be on a real
+//! disk with 15 GB free.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -108,7 +110,8 @@ async fn prepare(pool: &PgPool, rows: u64) -> Result {
     Ok(())
 }
 
-/// Each client waits for one call before its next. Each process also acknowledges as many messages as it publishes.
+/// Each client waits for one call before its next. Each process also acknowledges as many messages as it
+/// publishes.
 async fn turn(work: Work, processes: &[Postgres]) -> Result {
     static STREAMS: AtomicU64 = AtomicU64::new(0);
     let (clients, body) = (CLIENTS / processes.len(), || "x".repeat(254));

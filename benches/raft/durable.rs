@@ -1,17 +1,17 @@
 //! Durable writes to three processes on loopback: the example cluster beside etcd.
 //!
-//! Each client has one write in flight at the leader, with an 8-byte key and a 256-byte value. Both systems sync the
-//! log on a majority before they answer, and keep their files in the temporary directory.
+//! Each client has one write in flight at the leader, with an 8-byte key and a 256-byte value. Both systems
+//! sync the log on a majority before they answer, and keep their files in the temporary directory.
 //!
-//! More than Raft differs. Our clients speak RESP, each on its own connection, to a store in memory. etcd's speak gRPC,
-//! which costs both ends more CPU, to a store that keeps each revision in a B+ tree on disk. Clients and servers share
-//! the machine's cores.
+//! More than Raft differs. Our clients speak RESP, each on its own connection, to a store in memory. etcd's
+//! speak gRPC, which costs both ends more CPU, to a store that keeps each revision in a B+ tree on disk.
+//! Clients and servers share the machine's cores.
 //!
 //! Both first get 160 MB of writes, so that the logs' files have reached their full size.
 //!
-//! `MILLIS_PER_TURN` defaults to 10,000, so that turns under load include snapshots. `PLOT=FILE` adds rows for 4 and
-//! 16 clients, and writes an SVG plot of latency against throughput. `QUORATE_ETCD` names the etcd program;
-//! `env $(.ci/servers forky)` sets it to Debian's build of 3.5.
+//! `MILLIS_PER_TURN` defaults to 10,000, so that turns under load include snapshots. `PLOT=FILE` adds rows
+//! for 4 and 16 clients, and writes an SVG plot of latency against throughput. `QUORATE_ETCD` names the etcd
+//! program; `env $(.ci/servers forky)` sets it to Debian's build of 3.5.
 
 use std::time::Duration;
 

@@ -39,8 +39,8 @@ impl Etcd {
         Self { leader, _nodes: nodes, _directory: directory }
     }
 
-    /// The clients share `ETCD_CONNECTIONS` (default 1) HTTP/2 connections to the leader, so that etcd can batch its
-    /// socket calls.
+    /// The clients share `ETCD_CONNECTIONS` (default 1) HTTP/2 connections to the leader, so that etcd can
+    /// batch its socket calls.
     pub(crate) async fn clients(&self, count: usize) -> Vec<Connection> {
         let connections = (0..setting("ETCD_CONNECTIONS", 1)).map(|_| Connection::open(self.leader));
         let connections = futures::future::try_join_all(connections).await.expect("the leader is running");
@@ -48,7 +48,8 @@ impl Etcd {
     }
 }
 
-/// Starts member `at`, or restarts it on its data. The first three addresses are for peers, the others for clients.
+/// Starts member `at`, or restarts it on its data. The first three addresses are for peers, the others for
+/// clients.
 pub(crate) fn start_member(at: usize, addresses: &[SocketAddr; 6], directory: &Path) -> Process {
     let (peers, servers) = addresses.split_at(3);
     let members = format!("n0=http://{},n1=http://{},n2=http://{}", peers[0], peers[1], peers[2]);

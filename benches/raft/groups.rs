@@ -1,10 +1,12 @@
-//! Busy groups that share logs: three nodes in one process, each with one log on disk and one in-memory endpoint.
+//! Busy groups that share logs: three nodes in one process, each with one log on disk and one in-memory
+//! endpoint.
 //!
-//! 256 clients each have one 256-byte write in flight. In the `fixed` rows each keeps to one group, and in the `random`
-//! rows each write picks one. Clients that took the groups in turn would bunch up, and leave most groups idle.
+//! 256 clients each have one 256-byte write in flight. In the `fixed` rows each keeps to one group, and in
+//! the `random` rows each write picks one. Clients that took the groups in turn would bunch up, and leave
+//! most groups idle.
 //!
-//! Nodes and clients share a runtime with two worker threads. Each turn starts new nodes. `MILLIS_PER_TURN` defaults to
-//! 10,000, and `PIGGYBACK=true` sets `piggyback_commits`.
+//! Nodes and clients share a runtime with two worker threads. Each turn starts new nodes. `MILLIS_PER_TURN`
+//! defaults to 10,000, and `PIGGYBACK=true` sets `piggyback_commits`.
 
 use std::error::Error;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! A new follower receives a large on-disk state over TCP.
 //!
-//! This process is the leader, and writes `STATE_MB` (default 4000) to the store of the `redb_store` example. The
-//! follower is a child process with an empty directory. It needs about five times the state in free disk space.
+//! This process is the leader, and writes `STATE_MB` (default 4000) to the store of the `redb_store` example.
+//! The follower is a child process with an empty directory. It needs about five times the state in free disk
+//! space.
 
 #[path = "../../crates/raft/examples/redb_store/store.rs"]
 mod store;

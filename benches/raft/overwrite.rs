@@ -1,8 +1,8 @@
 //! The example cluster with a large state that is being overwritten.
 //!
-//! Four clients write `STATE_MB` (default 400) in values of 100 kB, and then overwrite all of them three times. That
-//! makes each node take several snapshots. Meanwhile another client writes one small value after another. The figures
-//! are the worst of one run.
+//! Four clients write `STATE_MB` (default 400) in values of 100 kB, and then overwrite all of them three
+//! times. That makes each node take several snapshots. Meanwhile another client writes one small value after
+//! another. The figures are the worst of one run.
 
 use std::time::Duration;
 

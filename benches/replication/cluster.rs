@@ -1,4 +1,5 @@
-//! Three stores that replicate everything to each other, in one process: over the network in memory or over TCP.
+//! Three stores that replicate everything to each other, in one process: over the network in memory or over
+//! TCP.
 
 use std::sync::Arc;
 

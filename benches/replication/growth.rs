@@ -1,7 +1,9 @@
-//! What one more node costs a durable leaderless store. The cluster grows from five nodes to ten, and each step is a turn.
+//! What one more node costs a durable leaderless store. The cluster grows from five nodes to ten, and each
+//! step is a turn.
 //!
-//! A turn lasts until the former replicas have deleted their copies. It counts all messages of all nodes, and its minimum
-//! is the keys and values that the new node holds. All records are recent, so each is also handed over.
+//! A turn lasts until the former replicas have deleted their copies. It counts all messages of all nodes, and
+//! its minimum is the keys and values that the new node holds. All records are recent, so each is also handed
+//! over.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,8 +1,9 @@
-//! Writes at a leader with two replicas, by each rule of acknowledgement: how many a second on two threads, and what CPU one
-//! takes on all three nodes and the client together.
+//! Writes at a leader with two replicas, by each rule of acknowledgement: how many a second on two threads,
+//! and what CPU one takes on all three nodes and the client together.
 //!
-//! The storage is in memory, so what is measured is the protocol, its encoding, the transport and the driver. Each turn ends
-//! when both replicas have everything, whatever the rule: what an asynchronous write leaves for later is counted too.
+//! The storage is in memory, so what is measured is the protocol, its encoding, the transport and the driver.
+//! Each turn ends when both replicas have everything, whatever the rule: what an asynchronous write leaves
+//! for later is counted too.
 
 use std::sync::Arc;
 

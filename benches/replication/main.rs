@@ -1,5 +1,6 @@
-//! Replication: quorum and single-leader throughput, tail latency with stalled replicas, the cost of growth, and set
-//! reconciliation versus negentropy. `cargo bench -p quorate-benches --bench replication -- memory` runs the rows whose name contains `memory`.
+//! Replication: quorum and single-leader throughput, tail latency with stalled replicas, the cost of growth,
+//! and set reconciliation versus negentropy. `cargo bench -p quorate-benches --bench replication -- memory`
+//! runs the rows whose name contains `memory`.
 
 mod cluster;
 mod growth;

@@ -1,8 +1,9 @@
-//! A million keys on two sides that differ in a few: bytes, round trips and the CPU of both sides, beside negentropy.
+//! A million keys on two sides that differ in a few: bytes, round trips and the CPU of both sides, beside
+//! negentropy.
 //!
-//! Both keep what they keep warm between sessions: ours the summary, the peer its sorted list. A difference is a key that
-//! only one side has, in turns; rows named `changed` have keys with another version on each side, which are two such
-//! differences each.
+//! Both keep what they keep warm between sessions: ours the summary, the peer its sorted list. A difference
+//! is a key that only one side has, in turns; rows named `changed` have keys with another version on each
+//! side, which are two such differences each.
 
 use cpu_time::ThreadTime;
 use negentropy::{Id, Negentropy, NegentropyStorageVector};

@@ -1,5 +1,5 @@
-//! Latencies at a quorum of three when one answer in a hundred stalls for 50 ms, in virtual time: beside the second-fastest of
-//! three answers drawn from the same distribution, which no quorum of three can beat.
+//! Latencies at a quorum of three when one answer in a hundred stalls for 50 ms, in virtual time: beside the
+//! second-fastest of three answers drawn from the same distribution, which no quorum of three can beat.
 
 #[path = "../../crates/quorum/tests/tail/world.rs"]
 mod world;

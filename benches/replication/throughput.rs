@@ -1,8 +1,8 @@
-//! Operations at a quorum of three owners, half of them reads: how many a second on two threads, and what CPU one takes on
-//! all three nodes and the client together.
+//! Operations at a quorum of three owners, half of them reads: how many a second on two threads, and what CPU
+//! one takes on all three nodes and the client together.
 //!
-//! The storage is in memory, so what is measured is the protocol, its encoding, the transport and the driver. A causal write
-//! here is a read and then a write in the place of what was read, or siblings would pile up.
+//! The storage is in memory, so what is measured is the protocol, its encoding, the transport and the driver.
+//! A causal write here is a read and then a write in the place of what was read, or siblings would pile up.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -28,7 +28,8 @@ type Operate = Arc<dyn Fn(Bytes, Option<Bytes>) -> Done + Send + Sync>;
 pub(crate) fn rows(runtime: &Runtime) {
     let operations = setting("QUORATE_OPERATIONS", OPERATIONS).next_multiple_of(IN_FLIGHT);
     for network in ["memory", "tcp"] {
-        // Reads that ask two owners and a third when one is late cost least; to ask all three at once is the default.
+        // Reads that ask two owners and a third when one is late cost least; to ask all three at once is the
+        // default.
         for (asked, ask) in [("two", AskFirst::Enough { hedge: Hedge::LIVE }), ("all", AskFirst::Everyone)] {
             let wanted = ["last-writer", "causal", "register", "consensus"].map(|mode| {
                 (mode, format!("replication/{network}/{mode}/reads-ask={asked}/inflight={IN_FLIGHT}"))

@@ -1,6 +1,7 @@
-//! The least that a framed request and answer can cost on tokio: a header with checksums, one writer task that yields
-//! once and then writes all there is, one reader task that answers through a boxed handler at once. No deadlines, no
-//! lanes, no limits, no handshake, no reconnecting, and a broken frame ends the process.
+//! The least that a framed request and answer can cost on tokio: a header with checksums, one writer task
+//! that yields once and then writes all there is, one reader task that answers through a boxed handler at
+//! once. No deadlines, no lanes, no limits, no handshake, no reconnecting, and a broken frame ends the
+//! process.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};

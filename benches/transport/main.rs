@@ -1,10 +1,11 @@
 //! Echo over loopback TCP: CPU time a request, both ends together, on one connection.
 //!
-//! Beside tarpc 0.38 (its TCP transport, bincode), tonic 0.14 (protobuf with `bytes` fields) and the least that a
-//! framed loop can do (`limit.rs`), in turns in the same run. All of ours and the limit have checksums on; all but the
-//! limit carry a deadline of ten seconds. In the rows named `waiting` our handler awaits something, which costs it a
-//! task; tarpc's and tonic's always have one. The rows named `tls` compare ours over TLS with ours in the clear,
-//! with the default provider and with aws-lc-rs; there the cipher's tag takes the place of the bodies' checksum.
+//! Beside tarpc 0.38 (its TCP transport, bincode), tonic 0.14 (protobuf with `bytes` fields) and the least
+//! that a framed loop can do (`limit.rs`), in turns in the same run. All of ours and the limit have checksums
+//! on; all but the limit carry a deadline of ten seconds. In the rows named `waiting` our handler awaits
+//! something, which costs it a task; tarpc's and tonic's always have one. The rows named `tls` compare ours
+//! over TLS with ours in the clear, with the default provider and with aws-lc-rs; there the cipher's tag
+//! takes the place of the bodies' checksum.
 //!
 //! `cargo bench -p quorate-benches --bench transport`; `-- 64B` runs the rows whose name contains that.
 

@@ -1,5 +1,6 @@
-//! tonic, with what its generator would write for one unary method, and its own recommended settings: `tcp_nodelay`,
-//! one channel cloned for every call, since a call borrows its client mutably, `bytes` for byte strings.
+//! tonic, with what its generator would write for one unary method, and its own recommended settings:
+//! `tcp_nodelay`, one channel cloned for every call, since a call borrows its client mutably, `bytes` for
+//! byte strings.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};

@@ -1,7 +1,8 @@
 //! Converts the guide's Markdown pages to rustdoc modules when the `guide` feature is on.
 //!
-//! Rustdoc neither copies images nor resolves links to files, so this script embeds the former and rewrites the
-//! latter. `guide` and `pictures/*` are symlinks into the repository, which `cargo package` replaces with copies.
+//! Rustdoc neither copies images nor resolves links to files, so this script embeds the former and rewrites
+//! the latter. `guide` and `pictures/*` are symlinks into the repository, which `cargo package` replaces with
+//! copies.
 
 use std::error::Error;
 use std::fmt::Write;
@@ -22,7 +23,8 @@ fn main() -> Result<()> {
         let path = entry?.path();
         let Some(name) = path.file_name().and_then(|name| module_name(name.to_str()?)) else { continue };
         fs::write(out.join(format!("{name}.md")), convert(&read(&path)?)?)?;
-        // The tutorial's blocks are the files of one project, so none compiles alone. `tests/tutorial` tests them.
+        // The tutorial's blocks are the files of one project, so none compiles alone. `tests/tutorial` tests
+        // them.
         let condition = if name == "tutorial" { "not(doctest)" } else { "doc" };
         if name != "README" {
             let page = format!("doc = include_str!(\"{name}.md\")");
@@ -85,7 +87,8 @@ fn module_name(file: &str) -> Option<String> {
     Some(file.strip_suffix(".md")?.replace('-', "_"))
 }
 
-/// Tracks an input. Where symlinks are off, as on Windows, git checks one out as a file that holds its target.
+/// Tracks an input. Where symlinks are off, as on Windows, git checks one out as a file that holds its
+/// target.
 fn resolve(link: &Path) -> PathBuf {
     let path = match fs::read_to_string(link) {
         Ok(target) if target.starts_with("../") => link.with_file_name(target),

@@ -207,8 +207,8 @@ pub(crate) fn start_tracing(default: LevelFilter) {
         .init();
 }
 
-/// Two threads, so that applying a long batch does not delay heartbeats. One thread is about 10% faster when three
-/// nodes share two cores, but would risk that.
+/// Two threads, so that applying a long batch does not delay heartbeats. One thread is about 10% faster when
+/// three nodes share two cores, but would risk that.
 fn node_runtime() -> std::io::Result<Runtime> {
     Builder::new_multi_thread().worker_threads(2).enable_all().build()
 }
@@ -219,8 +219,8 @@ fn parent_runtime() -> std::io::Result<Runtime> {
 }
 
 fn fail(why: impl Display) -> ExitCode {
-    // Write once, because the nodes and the supervisor share standard error. Ignore errors, because the pipe may be
-    // closed.
+    // Write once, because the nodes and the supervisor share standard error. Ignore errors, because the pipe
+    // may be closed.
     let line = format!("error: {why}\n");
     let _ = std::io::stderr().write_all(line.as_bytes());
     ExitCode::FAILURE

@@ -33,7 +33,8 @@ impl Directory {
     ///
     /// # Errors
     ///
-    /// Returns [`DirectoryError`]. Nothing has changed then, except that an empty folder may have been created.
+    /// Returns [`DirectoryError`]. Nothing has changed then, except that an empty folder may have been
+    /// created.
     pub fn open(path: Option<&Path>, wanted: Wanted) -> Result<Self, DirectoryError> {
         let Some(path) = path else {
             let temporary =

@@ -56,7 +56,8 @@ impl ClusterProcess {
         Self { child, lines, errors, reading }
     }
 
-    /// The next line, or `None` at the end of the output. A busy machine is slow, so only silence is a failure.
+    /// The next line, or `None` at the end of the output. A busy machine is slow, so only silence is a
+    /// failure.
     async fn next_line(&mut self, seen: &[String]) -> Option<String> {
         match timeout(PATIENCE, self.lines.next_line()).await {
             Ok(line) => line.unwrap(),
@@ -81,7 +82,8 @@ impl ClusterProcess {
         assert!(signal(name, self.child.id().unwrap()).await);
     }
 
-    /// Waits until all processes have exited. Returns the exit code, the last lines and the standard error output.
+    /// Waits until all processes have exited. Returns the exit code, the last lines and the standard error
+    /// output.
     async fn end(mut self) -> (Option<i32>, Vec<String>, String) {
         let mut lines = Vec::new();
         let ended = async {
@@ -253,7 +255,8 @@ async fn a_cluster_shuts_down_gracefully_and_keeps_its_data() {
     cluster.end().await;
 }
 
-/// Like [`a_cluster_shuts_down_gracefully_and_keeps_its_data`], and each key prefix selects its consistency mode.
+/// Like [`a_cluster_shuts_down_gracefully_and_keeps_its_data`], and each key prefix selects its consistency
+/// mode.
 #[tokio::test]
 async fn a_leaderless_store_routes_keys_by_prefix_and_keeps_its_data() {
     let dir = tempfile::tempdir().unwrap();

@@ -18,7 +18,8 @@ pub(crate) fn check<C: Checkable + Serialize + DeserializeOwned>(
     assert!(!saved.to_string().contains("\"nanos\""), "durations are text: {saved}");
 }
 
-/// `required` holds the fields that have no default. `rejected` is a value that `field` can hold but not allow.
+/// `required` holds the fields that have no default. `rejected` is a value that `field` can hold but not
+/// allow.
 pub(crate) fn check_loading<C: Checkable + DeserializeOwned>(required: Value, field: &str, rejected: Value) {
     let load = |fields: &Value| serde_json::from_value::<C>(fields.clone());
     let with = |field: &str, value: Value| {

@@ -58,7 +58,8 @@ pub(crate) async fn check_closed_transport(handle: &impl Handle, close: impl Asy
     assert_eq!(handle.health().unwrap_err().to_string(), "the transport has shut down");
 }
 
-/// Checks that a handle stops in each way once `cause` makes its health say so. Shuts it down and returns the reason.
+/// Checks that a handle stops in each way once `cause` makes its health say so. Shuts it down and returns the
+/// reason.
 pub(crate) async fn check_stop(handle: &impl Handle, cause: impl AsyncFnOnce()) -> Stop {
     until_healthy(handle).await;
     // Once the status has settled, only the stop can wake the readers.
@@ -89,7 +90,8 @@ pub(crate) async fn check_stop(handle: &impl Handle, cause: impl AsyncFnOnce()) 
     reason
 }
 
-/// Checks that a reader that falls behind learns how many events it missed. Each `stimulate` must cause an event.
+/// Checks that a reader that falls behind learns how many events it missed. Each `stimulate` must cause an
+/// event.
 pub(crate) async fn check_lag(handle: &impl Handle, mut stimulate: impl AsyncFnMut()) {
     until_healthy(handle).await;
     let (mut prompt, mut slow, mut emitted) = (handle.events(), handle.events(), 0);

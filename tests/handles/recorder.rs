@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use quorate_driver::Handle;
 
-/// Runs `test` on this thread, and checks the names that it registers. At least one must belong to `component`.
+/// Runs `test` on this thread, and checks the names that it registers. At least one must belong to
+/// `component`.
 pub(crate) async fn with_metrics(component: &str, test: impl Future<Output = ()>) {
     let names = Names::default();
     let guard = metrics::set_default_local_recorder(&names);
@@ -24,7 +25,8 @@ pub(crate) async fn with_metrics(component: &str, test: impl Future<Output = ()>
     }
 }
 
-/// Shuts down the handle that `start` returns. The gauge `raised` must be 1 before that, and all gauges 0 afterwards.
+/// Shuts down the handle that `start` returns. The gauge `raised` must be 1 before that, and all gauges 0
+/// afterwards.
 pub(crate) async fn check_gauges_cleared<H: Handle>(raised: &str, start: impl Future<Output = H>) {
     let names = Names::default();
     let _guard = metrics::set_default_local_recorder(&names);

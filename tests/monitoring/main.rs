@@ -1,4 +1,5 @@
-//! One node under a light load, with each part that the dashboard of `examples/kv` shows. Its argument is the folder for backups.
+//! One node under a light load, with each part that the dashboard of `examples/kv` shows. Its argument is the
+//! folder for backups.
 
 use std::error::Error;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The node of `examples/kv` with a second service, `orders`, whose `apply` can be made to panic.
 //!
-//! `ORDERS_VERSION` selects a version of the program. Without it, the program does not start `orders`. SIGUSR1 makes the node
-//! propose a command that only the next version handles.
+//! `ORDERS_VERSION` selects a version of the program. Without it, the program does not start `orders`.
+//! SIGUSR1 makes the node propose a command that only the next version handles.
 
 use std::error::Error;
 use std::sync::LazyLock;

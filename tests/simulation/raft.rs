@@ -1,5 +1,5 @@
-//! A Raft cluster for [`quorate_sim`]: the core, its storage on a simulated disk, its state machine and its clients.
-//! Each has delays during which a node can crash.
+//! A Raft cluster for [`quorate_sim`]: the core, its storage on a simulated disk, its state machine and its
+//! clients. Each has delays during which a node can crash.
 
 mod clients;
 mod disk;

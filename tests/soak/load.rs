@@ -1,4 +1,5 @@
-//! The clients of one cluster: the life-cycle test's workloads, and enough data to reach the limits of the log and the history.
+//! The clients of one cluster: the life-cycle test's workloads, and enough data to reach the limits of the
+//! log and the history.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! Runs two clusters of real processes under load, through the events of a deployment's later life.
 //!
-//! usage: `unshare --mount quorate-soak run MINUTES`. It needs Linux, and root to mount the disk that it fills. The nodes use only
-//! `quorate::Cluster`, and the operator only signals, the routes and `quorate-admin`. A failed run keeps its directory and logs.
+//! usage: `unshare --mount quorate-soak run MINUTES`. It needs Linux, and root to mount the disk that it
+//! fills. The nodes use only `quorate::Cluster`, and the operator only signals, the routes and
+//! `quorate-admin`. A failed run keeps its directory and logs.
 
 mod deployment;
 mod load;

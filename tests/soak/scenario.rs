@@ -1,4 +1,5 @@
-//! What happens to each cluster. The events come first, and the rest of the time shows whether resources level off.
+//! What happens to each cluster. The events come first, and the rest of the time shows whether resources
+//! level off.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};

@@ -1,4 +1,5 @@
-//! A change of a type, the value that the new program writes, and what the old program can make of that value.
+//! A change of a type, the value that the new program writes, and what the old program can make of that
+//! value.
 
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};

@@ -1,4 +1,5 @@
-//! The types of the two programs. Serde derives the code of each layer, and the running case chooses how the layers nest.
+//! The types of the two programs. Serde derives the code of each layer, and the running case chooses how the
+//! layers nest.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

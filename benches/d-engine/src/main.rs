@@ -32,8 +32,8 @@ async fn node(id: u64, addresses: &[String]) -> Result<(), Error> {
         members += &format!("{{ id = {member}, address = \"{address}\", role = 1, status = 3 }},");
     }
     let listen = &addresses[id as usize - 1];
-    // The election, batching and snapshot settings are those of d-engine's own three-node example. The call timeout is
-    // longer, so that no call fails while all processes share two cores.
+    // The election, batching and snapshot settings are those of d-engine's own three-node example. The call
+    // timeout is longer, so that no call fails while all processes share two cores.
     let config = format!(
         r#"
         [cluster]

@@ -85,7 +85,8 @@ impl Tally {
         written.iter().all(|(key, version)| state.seen.get(key) >= Some(version))
     }
 
-    /// Also counts the versions by which a watch ends behind `written` as missed, and ahead of it as repeated.
+    /// Also counts the versions by which a watch ends behind `written` as missed, and ahead of it as
+    /// repeated.
     pub(super) fn faults(&self, written: &Versions) -> Faults {
         let excess = |of: &Versions, over: &Versions| -> u64 {
             of.iter().map(|(key, version)| version.saturating_sub(*over.get(key).unwrap_or(&0))).sum()
@@ -95,7 +96,8 @@ impl Tally {
         Faults { missed: faults.missed + missed, repeated: faults.repeated + repeated, ..*faults }
     }
 
-    /// The delivery times of the puts that were due before `end`. A put that has not arrived counts until now.
+    /// The delivery times of the puts that were due before `end`. A put that has not arrived counts until
+    /// now.
     pub(super) fn delivery_millis(&self, end: Duration) -> Vec<f64> {
         let (now, state) = (self.now(), self.state());
         let times = state.arrivals.range(..end).map(|(due, arrival)| arrival.unwrap_or(now) - *due);

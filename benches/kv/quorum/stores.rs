@@ -120,7 +120,8 @@ impl Running {
         }
     }
 
-    /// The process whose loss costs most: the leader, if there is one. The leaderless client uses all nodes alike.
+    /// The process whose loss costs most: the leader, if there is one. The leaderless client uses all nodes
+    /// alike.
     pub(super) async fn victim(&self) -> u32 {
         match &self.processes {
             Processes::Leaderless(nodes) => nodes.pids()[0],
@@ -158,7 +159,8 @@ impl Client for Remote {
 }
 
 impl Signal {
-    /// Sends it to a child of this process. The child is not reaped before its cluster is dropped, so the ID is still its own.
+    /// Sends it to a child of this process. The child is not reaped before its cluster is dropped, so the ID
+    /// is still its own.
     pub(super) async fn send(self, pid: u32) {
         let name = if self == Self::Kill { "KILL" } else { "STOP" };
         let send = move || Command::new("sh").arg("-c").arg(format!("kill -s {name} {pid}")).status();

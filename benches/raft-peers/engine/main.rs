@@ -1,12 +1,12 @@
 //! The sans-IO engine beside raft-rs: three nodes on one thread, without a runtime.
 //!
 //! A round proposes a batch of newly allocated commands at the leader, and then delivers messages until all
-//! three nodes have applied them. Both sides move entries into a `VecDeque` as their storage, and compact it. Messages
-//! are not encoded and time stands still.
+//! three nodes have applied them. Both sides move entries into a `VecDeque` as their storage, and compact it.
+//! Messages are not encoded and time stands still.
 //!
-//! The figure is instructions per command, counted by Valgrind's Cachegrind: the difference between a process that
-//! only warms up and one that goes on. raft-rs gets each batch as one `MsgPropose`, which is its fastest way. The
-//! `peer_proposes_each` rows call its `propose` for each command instead.
+//! The figure is instructions per command, counted by Valgrind's Cachegrind: the difference between a process
+//! that only warms up and one that goes on. raft-rs gets each batch as one `MsgPropose`, which is its fastest
+//! way. The `peer_proposes_each` rows call its `propose` for each command instead.
 
 mod raft_rs_peer;
 

@@ -1,12 +1,14 @@
 //! Three nodes in one process, with storage and links in memory, beside openraft.
 //!
-//! Each client has one write, or one batch, in flight at the leader. Clients share a Tokio runtime with one worker
-//! thread, and nodes have their own. Each turn is a new process, so that its CPU time and peak memory belong to one side.
-//! Our nodes have the default config, and openraft's have that of its `benchmarks/minimal`.
+//! Each client has one write, or one batch, in flight at the leader. Clients share a Tokio runtime with one
+//! worker thread, and nodes have their own. Each turn is a new process, so that its CPU time and peak memory
+//! belong to one side. Our nodes have the default config, and openraft's have that of its
+//! `benchmarks/minimal`.
 //!
 //! The `empty` rows write empty commands. The `typed` rows write 256-byte structs: we encode them for a
-//! `SerdeStateMachine`, while openraft clones them and encodes nothing. In the `encoded` rows it also encodes each with
-//! bincode for its log and its links, and decodes what arrives. With several groups, each client keeps to one.
+//! `SerdeStateMachine`, while openraft clones them and encodes nothing. In the `encoded` rows it also encodes
+//! each with bincode for its log and its links, and decodes what arrives. With several groups, each client
+//! keeps to one.
 //!
 //! | Variable | Sets | Default |
 //! |---|---|---|
@@ -14,7 +16,8 @@
 //! | `SNAPSHOT_ENTRIES` | the entries between snapshots, on both sides | each side's own |
 //! | `WRITES` | the writes in a turn | depends on the row |
 //!
-//! `SERVER_WORKERS=16` with `--profile bench-lto` gives the threads and build settings of `benchmarks/minimal`.
+//! `SERVER_WORKERS=16` with `--profile bench-lto` gives the threads and build settings of
+//! `benchmarks/minimal`.
 
 mod openraft_peer;
 mod workload;
@@ -40,7 +43,8 @@ trait Leader: Clone + Send + 'static {
     fn write_batch(&self, count: usize) -> impl Future<Output = ()> + Send;
 }
 
-/// Groups, clients, commands in a batch, and writes in a turn. Each turn of one group includes a snapshot on both sides.
+/// Groups, clients, commands in a batch, and writes in a turn. Each turn of one group includes a snapshot on
+/// both sides.
 const LOADS: [[usize; 4]; 8] = [
     [1, 1, 1, 40_000],
     [1, 64, 1, 256_000],

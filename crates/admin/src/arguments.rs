@@ -7,7 +7,8 @@ use clap::{ArgGroup, Args, Parser, Subcommand};
 use quorate_net::{ClusterId, NodeId};
 use quorate_raft::storage::EntryId;
 
-/// Administers a `quorate::Cluster`, a Raft cluster whose members allow it with `ServerConfig::with_admin`, and the files of a stopped node.
+/// Administers a `quorate::Cluster`, a Raft cluster whose members allow it with `ServerConfig::with_admin`,
+/// and the files of a stopped node.
 #[derive(Parser)]
 #[command(name = "quorate-admin", version, after_help = STATUSES)]
 pub(crate) struct Arguments {
@@ -17,17 +18,19 @@ pub(crate) struct Arguments {
     /// The cluster's name
     #[arg(long, global = true, env = "QUORATE_CLUSTER_NAME", value_parser = name)]
     pub(crate) name: Option<ClusterId>,
-    /// The ID of a cluster without a name, in hexadecimal; by default, 1. With --name, the ID in the certificates, if that is another
+    /// The ID of a cluster without a name, in hexadecimal; by default, 1. With --name, the ID in the
+    /// certificates, if that is another
     #[arg(long, global = true, env = "QUORATE_CLUSTER", value_name = "ID")]
     pub(crate) cluster: Option<ClusterId>,
     /// The Raft group; by default, that of --service, or 0
     #[arg(long, global = true)]
     group: Option<u64>,
-    /// A service of `quorate::Cluster`, in place of --group. Without both, `members`, `health`, `safe-to-stop`, `backup`,
-    /// `reclaim-space`, `verify`, `inspect` and `recover` cover all services
+    /// A service of `quorate::Cluster`, in place of --group. Without both, `members`, `health`,
+    /// `safe-to-stop`, `backup`, `reclaim-space`, `verify`, `inspect` and `recover` cover all services
     #[arg(long, global = true, env = "QUORATE_SERVICE", value_name = "NAME", value_parser = service)]
     service: Option<String>,
-    /// How long to look for a server and a leader; by default, 10s. For `wait`, how long to wait; by default, 5m
+    /// How long to look for a server and a leader; by default, 10s. For `wait`, how long to wait; by default,
+    /// 5m
     #[arg(long, global = true, value_parser = humantime::parse_duration)]
     pub(crate) timeout: Option<Duration>,
     /// Print one JSON object instead of a table
@@ -75,7 +78,8 @@ pub(crate) fn group_of(service: &str) -> u64 {
 #[derive(Args)]
 #[command(next_help_heading = "TLS")]
 pub(crate) struct TlsArguments {
-    /// A file with a client's secret, or the cluster's. Without one, QUORATE_SECRET or QUORATE_SECRET_FILE is used
+    /// A file with a client's secret, or the cluster's. Without one, QUORATE_SECRET or QUORATE_SECRET_FILE is
+    /// used
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "certificate")]
     pub(crate) secret_file: Option<PathBuf>,
     /// This program's certificate chain, in PEM
@@ -135,7 +139,8 @@ pub(crate) enum OfflineCommand {
     Verify(Source),
     /// Describe a stopped node's directory, or a backup. It changes nothing
     Inspect(Source),
-    /// Prepare one node of a `Cluster` to restore a backup's folder. With --node, write the log of one Raft group instead
+    /// Prepare one node of a `Cluster` to restore a backup's folder. With --node, write the log of one Raft
+    /// group instead
     Restore {
         /// The backup's folder; with --node, a file
         backup: PathBuf,
@@ -152,8 +157,9 @@ pub(crate) enum OfflineCommand {
     Recover {
         #[command(flatten)]
         source: Source,
-        /// For all services of a `Cluster`: what `verify --json` has printed for each surviving node, including this one. Each
-        /// service goes on from its latest copy, so run the same command on each survivor
+        /// For all services of a `Cluster`: what `verify --json` has printed for each surviving node,
+        /// including this one. Each service goes on from its latest copy, so run the same command on each
+        /// survivor
         #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["node", "store"])]
         survivors: Vec<PathBuf>,
         /// The node's ID, if the directory does not record it
@@ -170,14 +176,16 @@ pub(crate) enum OfflineCommand {
         #[command(flatten)]
         options: RejoinOptions,
     },
-    /// Let a stopped node of `quorate::Cluster` join a service again, after `recover` or `skip` on another node
+    /// Let a stopped node of `quorate::Cluster` join a service again, after `recover` or `skip` on another
+    /// node
     RejoinService {
         /// The node's directory
         path: PathBuf,
         #[command(flatten)]
         options: RejoinOptions,
     },
-    /// Take a command at which all members panic out of a stopped node's log, and recover the cluster from that node
+    /// Take a command at which all members panic out of a stopped node's log, and recover the cluster from
+    /// that node
     Skip {
         #[command(flatten)]
         source: Source,
@@ -229,7 +237,8 @@ pub(crate) struct RejoinOptions {
 
 #[derive(Args)]
 pub(crate) struct Source {
-    /// The log's directory, or one that has it under `log`. `verify` and `inspect` also take a backup's file or folder
+    /// The log's directory, or one that has it under `log`. `verify` and `inspect` also take a backup's file
+    /// or folder
     pub(crate) path: PathBuf,
     /// quorate-kv's store; by default, `SERVICE.redb` or `store.redb`, in the directory or beside `log`
     #[arg(long, value_name = "FILE")]
@@ -265,7 +274,8 @@ pub(crate) enum Command {
         /// The voter whose state is kept
         node: NodeId,
     },
-    /// Commit an application version that all members have declared. They then cannot go back to an older program
+    /// Commit an application version that all members have declared. They then cannot go back to an older
+    /// program
     CommitVersion {
         /// The version
         #[arg(id = "number", value_name = "VERSION")]

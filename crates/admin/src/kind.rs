@@ -9,7 +9,8 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// The kind that a node or a marker names. As on a node, that of a later release counts as one Raft group.
+    /// The kind that a node or a marker names. As on a node, that of a later release counts as one Raft
+    /// group.
     pub(crate) fn named(name: &str) -> Self {
         match name {
             "sharded" => Self::Sharded,

@@ -29,7 +29,8 @@ pub(crate) enum Command {
         /// The nodes
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<NodeId>,
-        /// Go on even if too many nodes are dead. Writes that only these nodes held are lost, and the nodes must stay off
+        /// Go on even if too many nodes are dead. Writes that only these nodes held are lost, and the nodes
+        /// must stay off
         #[arg(long, requires = "yes")]
         lost: bool,
         /// Accept the loss

@@ -78,8 +78,8 @@ struct Deployment {
 
 impl Deployment {
     fn new(size: usize) -> Self {
-        // Each deployment has its own host, and outgoing connections come from 127.0.0.1. So no other test can take a stopped
-        // node's port.
+        // Each deployment has its own host, and outgoing connections come from 127.0.0.1. So no other test
+        // can take a stopped node's port.
         static HOSTS: AtomicU8 = AtomicU8::new(1);
         let host = format!("127.78.{}.{}", std::process::id() % 256, HOSTS.fetch_add(1, Ordering::Relaxed));
         let host = if cfg!(target_os = "linux") { &host } else { "127.0.0.1" };

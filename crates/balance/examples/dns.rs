@@ -1,7 +1,7 @@
 //! DNS-based load balancing: a client that spreads its connections over a name's A and AAAA records.
 //!
-//! `cargo run -p quorate-balance --example dns` runs against its own servers on the addresses of `localhost`. To make
-//! ten connections to a name of yours, add `-- NAME:PORT`.
+//! `cargo run -p quorate-balance --example dns` runs against its own servers on the addresses of `localhost`.
+//! To make ten connections to a name of yours, add `-- NAME:PORT`.
 
 #![warn(deprecated_in_future)]
 

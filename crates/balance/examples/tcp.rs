@@ -1,7 +1,7 @@
 //! Layer 4 load balancing: a TCP proxy that sends each connection to the backend with the fewest.
 //!
-//! `cargo run -p quorate-balance --example tcp` runs a demonstration on loopback. To proxy your own servers, add
-//! `-- LISTEN_ADDRESS BACKEND_ADDRESS...`.
+//! `cargo run -p quorate-balance --example tcp` runs a demonstration on loopback. To proxy your own servers,
+//! add `-- LISTEN_ADDRESS BACKEND_ADDRESS...`.
 
 #![warn(deprecated_in_future)]
 

@@ -1,7 +1,7 @@
 //! Session affinity on a consistent hash ring.
 //!
-//! A key belongs to the nearest backend. The distance depends only on the key and on that backend's name and weight, so
-//! a change to one backend moves no key between the others.
+//! A key belongs to the nearest backend. The distance depends only on the key and on that backend's name and
+//! weight, so a change to one backend moves no key between the others.
 
 use std::sync::Arc;
 
@@ -67,7 +67,8 @@ impl Affinity {
         let heavy = if self.heavy.is_empty() { None } else { self.choose_with_heavy(key, &accept) };
         let walk = || self.ring.walk(key).take(WALK_MAX).find_map(accept);
         heavy.or_else(|| self.ring.owner_of(key).and_then(accept)).or_else(walk).or_else(|| {
-            // Few backends are usable. Weighted rendezvous hashing over them is stable too, and allocates nothing.
+            // Few backends are usable. Weighted rendezvous hashing over them is stable too, and allocates
+            // nothing.
             let members = tier.members.iter().filter(|member| eligible.allows(member));
             let ranked = members.map(|member| (score(key, member.id).ln() * member.cost, member));
             ranked.max_by(|left, right| left.0.total_cmp(&right.0)).map(|(_, member)| member)
@@ -76,8 +77,8 @@ impl Affinity {
 
     /// The nearest accepted backend, or `None` if no heavy one is accepted.
     ///
-    /// The distance to the nearest of `n` random points is exponential with mean `1 / n` of the ring. A heavy backend
-    /// draws it from a hash, as in weighted rendezvous hashing, and so needs no points.
+    /// The distance to the nearest of `n` random points is exponential with mean `1 / n` of the ring. A heavy
+    /// backend draws it from a hash, as in weighted rendezvous hashing, and so needs no points.
     #[inline(never)]
     fn choose_with_heavy<M>(&self, key: KeyHash, accept: &impl Fn(NodeId) -> Option<M>) -> Option<M> {
         let mut nearest = None;
@@ -108,7 +109,8 @@ fn score(key: KeyHash, id: NodeId) -> f32 {
 }
 
 const POINTS_PER_WEIGHT: f64 = 160.0;
-/// About 8 MB of points. Version 0.1.1 gives all their points to backends up to this weight, and must agree with us.
+/// About 8 MB of points. Version 0.1.1 gives all their points to backends up to this weight, and must agree
+/// with us.
 const RING_WEIGHT_MAX: u32 = 3_276;
 /// About 128 MB.
 const POINTS_MAX: f64 = (1 << 23) as f64;

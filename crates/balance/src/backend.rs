@@ -2,8 +2,8 @@ use std::fmt::Display;
 
 /// One entry of a backend list: a value of any type, with a name, a weight and a zone.
 ///
-/// The name identifies the backend across updates and processes. A backend whose name stays in the list keeps its
-/// first value, so the name must change when the address does.
+/// The name identifies the backend across updates and processes. A backend whose name stays in the list keeps
+/// its first value, so the name must change when the address does.
 ///
 /// Any [`Display`] value, such as a `SocketAddr` or `String`, converts into a backend of weight 1.
 #[doc(alias("endpoint", "upstream", "host"))]
@@ -42,8 +42,8 @@ impl<T> Backend<T> {
         Self { zone: Some(zone.into()), ..self }
     }
 
-    /// Sets the failover tier, as in SRV records. A backend gets first attempts only while none with a lower number is
-    /// usable. Default 0.
+    /// Sets the failover tier, as in SRV records. A backend gets first attempts only while none with a lower
+    /// number is usable. Default 0.
     #[must_use]
     #[doc(alias("backup", "standby"))]
     pub fn with_priority(self, priority: u16) -> Self {

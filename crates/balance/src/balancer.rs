@@ -21,20 +21,22 @@ use crate::{Backend, BackendStatus, Config, Drain, Error, NoBackend, Pick, Polic
 /// Picks take no lock and allocate nothing, apart from one allocation on a thread's first pick. See the
 /// [crate documentation](crate) for an example.
 ///
-/// A background task runs health checks and ends ejections. It runs on the Tokio runtime in which the balancer is
-/// created, which must have timers enabled and outlive the balancer. Outside a runtime, it gets its own thread. It stops
-/// when the last clone is dropped.
+/// A background task runs health checks and ends ejections. It runs on the Tokio runtime in which the
+/// balancer is created, which must have timers enabled and outlive the balancer. Outside a runtime, it gets
+/// its own thread. It stops when the last clone is dropped.
 ///
-/// As a [`Handle`], it is healthy while a backend is usable, unless the stream that it [follows](Self::follow) has
-/// panicked. A shutdown stops the checks, the timers and that stream; picks go on with the last list and health. Write
-/// `Handle::status(&balancer)` for the summary, because [`status`](Self::status) lists the backends.
+/// As a [`Handle`], it is healthy while a backend is usable, unless the stream that it
+/// [follows](Self::follow) has panicked. A shutdown stops the checks, the timers and that stream; picks go on
+/// with the last list and health. Write `Handle::status(&balancer)` for the summary, because
+/// [`status`](Self::status) lists the backends.
 #[doc(alias("load balancer", "load balancing", "upstream", "cluster"))]
 pub struct Balancer<T> {
     shared: Arc<Shared<T>>,
 }
 
 impl<T: Send + Sync + 'static> Balancer<T> {
-    /// Creates a balancer with no backends from a [`Policy`] or a [`Config`]. Its health checking is passive only.
+    /// Creates a balancer with no backends from a [`Policy`] or a [`Config`]. Its health checking is passive
+    /// only.
     ///
     /// # Errors
     ///
@@ -43,9 +45,11 @@ impl<T: Send + Sync + 'static> Balancer<T> {
         Self::start(config.into(), None)
     }
 
-    /// Like [`new`](Self::new), with active health checks. `check` resolves to `true` if the backend is healthy.
+    /// Like [`new`](Self::new), with active health checks. `check` resolves to `true` if the backend is
+    /// healthy.
     ///
-    /// A new backend is checked at once, and then as [`Config::checks`] says. A check that times out or panics fails.
+    /// A new backend is checked at once, and then as [`Config::checks`] says. A check that times out or
+    /// panics fails.
     ///
     /// ```
     /// use quorate_balance::{Balancer, Policy};
@@ -72,7 +76,8 @@ impl<T: Send + Sync + 'static> Balancer<T> {
 
     /// [Follows](Self::follow) a stream that is also a [`Handle`], such as a watch of `quorate-discovery`.
     ///
-    /// Once the source has stopped, `health()` fails until another is followed. Picks still use the last list.
+    /// Once the source has stopped, `health()` fails until another is followed. Picks still use the last
+    /// list.
     pub fn follow_source<S>(&self, source: S)
     where
         S: Stream<Item: IntoIterator<Item: Into<Backend<T>>>> + Handle + Clone + 'static,
@@ -95,11 +100,12 @@ impl<T: Send + Sync + 'static> Balancer<T> {
 
     /// Applies each snapshot of a stream as [`update`](Self::update) does, in a background task.
     ///
-    /// It replaces any stream that was followed before. When the stream ends or panics, the last list stays in use. An
-    /// empty snapshot removes all backends, so skip a failed lookup instead. A snapshot that is too long is logged and
-    /// skipped. Use [`ready`](Self::ready) to wait for the first backend.
+    /// It replaces any stream that was followed before. When the stream ends or panics, the last list stays
+    /// in use. An empty snapshot removes all backends, so skip a failed lookup instead. A snapshot that is
+    /// too long is logged and skipped. Use [`ready`](Self::ready) to wait for the first backend.
     ///
-    /// A stream that ends counts as a fixed list. For a source that can stop, use [`follow_source`](Self::follow_source).
+    /// A stream that ends counts as a fixed list. For a source that can stop, use
+    /// [`follow_source`](Self::follow_source).
     #[doc(alias("discover", "watch"))]
     pub fn follow<S>(&self, snapshots: S)
     where
@@ -189,8 +195,8 @@ impl<T> Balancer<T> {
 
     /// Picks the backend for a session key under [`Policy::Affinity`]. Other policies ignore the key.
     ///
-    /// Processes with the same backend names, weights, health and zone preference agree on the backend. While that
-    /// backend is not usable, the key goes to the next one on the ring.
+    /// Processes with the same backend names, weights, health and zone preference agree on the backend. While
+    /// that backend is not usable, the key goes to the next one on the ring.
     ///
     /// # Errors
     ///
@@ -200,7 +206,8 @@ impl<T> Balancer<T> {
         self.choose(&Tried::with_key(key))
     }
 
-    /// Picks a backend that is not in `tried`, and adds it. Use it for each attempt of a request that may be retried.
+    /// Picks a backend that is not in `tried`, and adds it. Use it for each attempt of a request that may be
+    /// retried.
     ///
     /// After the first attempt, it prefers backends without recent failures.
     ///
@@ -225,8 +232,9 @@ impl<T> Balancer<T> {
         self.choose(tried).inspect(|pick| tried.insert(pick.slot.id))
     }
 
-    /// Like [`pick_untried`](Self::pick_untried), but when no usable backend is left to try, it goes on to the ejected
-    /// ones and then to those that fail their checks. Health lags behind a restart, so they may work again.
+    /// Like [`pick_untried`](Self::pick_untried), but when no usable backend is left to try, it goes on to
+    /// the ejected ones and then to those that fail their checks. Health lags behind a restart, so they may
+    /// work again.
     ///
     /// # Errors
     ///
@@ -245,10 +253,11 @@ impl<T> Balancer<T> {
         }
     }
 
-    /// Replaces the backend list. The order does not matter, and of two backends with one name the first counts.
+    /// Replaces the backend list. The order does not matter, and of two backends with one name the first
+    /// counts.
     ///
-    /// A backend whose name stays takes its new weight, zone and priority. It keeps its value, requests in flight,
-    /// latency, health and drain. Requests in flight to a removed backend continue.
+    /// A backend whose name stays takes its new weight, zone and priority. It keeps its value, requests in
+    /// flight, latency, health and drain. Requests in flight to a removed backend continue.
     ///
     /// # Errors
     ///
@@ -257,7 +266,8 @@ impl<T> Balancer<T> {
         self.shared.update(backends, |value: T| value)
     }
 
-    /// Like [`update`](Self::update), but `connect` turns each new backend's address into its value, such as a client.
+    /// Like [`update`](Self::update), but `connect` turns each new backend's address into its value, such as
+    /// a client.
     ///
     /// `connect` runs under the balancer's lock, so it must not block or call the balancer.
     ///

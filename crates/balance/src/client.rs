@@ -51,13 +51,14 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// An HTTP and gRPC client for one service, with load balancing, health checks, timeouts and retries.
 ///
-/// Clones are cheap and share the backends, connections and retry budget. It is a tower service, so a generated tonic
-/// client takes it as its channel. See the [module documentation](self) for an example.
+/// Clones are cheap and share the backends, connections and retry budget. It is a tower service, so a
+/// generated tonic client takes it as its channel. See the [module documentation](self) for an example.
 ///
-/// - An idempotent request is retried after an error, a timeout or a transient status, on another backend if there is
-///   one. Any other request is retried only with proof that it was not sent.
-/// - If an idempotent request is slow, another attempt starts beside it. That [hedge](crate::manual::client#hedges) ends the
-///   call only with a success, or for a read with any answer that is not a failure.
+/// - An idempotent request is retried after an error, a timeout or a transient status, on another backend if
+///   there is one. Any other request is retried only with proof that it was not sent.
+/// - If an idempotent request is slow, another attempt starts beside it. That
+///   [hedge](crate::manual::client#hedges) ends the call only with a success, or for a read with any answer
+///   that is not a failure.
 /// - When retries stop, the last response is returned as `Ok`, whatever its status.
 /// - A request counts as in flight until its response body ends or is dropped.
 ///
@@ -69,7 +70,8 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 pub struct Client(Arc<Shared>);
 
 impl Client {
-    /// Starts a client with the default [`ClientConfig`], hyper's connection pool and no active health checks.
+    /// Starts a client with the default [`ClientConfig`], hyper's connection pool and no active health
+    /// checks.
     pub fn builder() -> Builder {
         Builder::default()
     }
@@ -88,16 +90,19 @@ impl Client {
 
     /// Sends a request with any body.
     ///
-    /// The URI's host does not select the server. It is the name for the `Host` header and for TLS. Without one, the name
-    /// is the [`origin`](Builder::origin), or else the backend's address. A `Host` header of the request's own is
-    /// kept, and does not change the name for TLS; the [manual](crate::manual::client#host-header-and-tls) has the exceptions.
+    /// The URI's host does not select the server. It is the name for the `Host` header and for TLS. Without
+    /// one, the name is the [`origin`](Builder::origin), or else the backend's address. A `Host` header of
+    /// the request's own is kept, and does not change the name for TLS; the
+    /// [manual](crate::manual::client#host-header-and-tls) has the exceptions.
     ///
-    /// For a request that a server has received, use [`forward`](Self::forward), which does not trust the caller's scheme and host.
+    /// For a request that a server has received, use [`forward`](Self::forward), which does not trust the
+    /// caller's scheme and host.
     ///
     /// # Errors
     ///
-    /// [`ClientError`] if the last attempt got no response. Its cause may be a [`NoBackend`](crate::NoBackend).
-    /// A URI such as `orders`, which has neither a scheme nor a leading `/`, is refused.
+    /// [`ClientError`] if the last attempt got no response. Its cause may be a
+    /// [`NoBackend`](crate::NoBackend). A URI such as `orders`, which has neither a scheme nor a leading `/`,
+    /// is refused.
     pub fn send<B>(&self, request: Request<B>) -> BoxFuture<Result<Response<ResponseBody>, ClientError>>
     where
         B: Body<Error: Into<BoxError>> + Send + 'static,
@@ -109,8 +114,8 @@ impl Client {
     /// Sends a request that a server has received, as a proxy does.
     ///
     /// The caller's scheme and host do not reach the backend's connection. The request gets those of the
-    /// [`origin`](Builder::origin), or the backend's address, and `X-Forwarded-Host` has the caller's host. An
-    /// `Idempotency-Key` does not make it idempotent.
+    /// [`origin`](Builder::origin), or the backend's address, and `X-Forwarded-Host` has the caller's host.
+    /// An `Idempotency-Key` does not make it idempotent.
     ///
     /// # Errors
     ///
@@ -185,8 +190,8 @@ impl Handle for Client {
     }
 }
 
-/// Always ready. Without the `tonic` feature, a gRPC call's error becomes a trailers-only response, which has the right
-/// status code but no source.
+/// Always ready. Without the `tonic` feature, a gRPC call's error becomes a trailers-only response, which has
+/// the right status code but no source.
 impl<B: Body<Error: Into<BoxError>> + Send + 'static> Service<Request<B>> for Client {
     type Response = Response<ResponseBody>;
     type Error = ClientError;

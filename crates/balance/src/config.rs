@@ -22,11 +22,12 @@ pub enum Policy {
     #[doc(alias("P2C"))]
     #[default]
     PowerOfTwo,
-    /// Power of two choices by latency times requests in flight. The latency estimate is a moving average that jumps
-    /// to each new peak. A failure at least doubles it, and it rises while requests hang.
+    /// Power of two choices by latency times requests in flight. The latency estimate is a moving average
+    /// that jumps to each new peak. A failure at least doubles it, and it rises while requests hang.
     PeakEwma,
-    /// Session affinity on a consistent hash ring; see [`Balancer::pick_by_key`](crate::Balancer::pick_by_key).
-    /// Requests without a key use [`PowerOfTwo`](Self::PowerOfTwo).
+    /// Session affinity on a consistent hash ring; see
+    /// [`Balancer::pick_by_key`](crate::Balancer::pick_by_key). Requests without a key use
+    /// [`PowerOfTwo`](Self::PowerOfTwo).
     #[doc(alias("sticky sessions", "ring hash", "consistent hashing"))]
     Affinity,
 }
@@ -55,37 +56,41 @@ pub struct Config {
     #[doc(alias("locality"))]
     #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::zone"))]
     pub zone: Option<String>,
-    /// All zones share the requests while less than this fraction of the local zone's weight is healthy. A low value
-    /// saves cross-zone traffic but loads the remaining local backends more. Default: 70 %.
+    /// All zones share the requests while less than this fraction of the local zone's weight is healthy. A
+    /// low value saves cross-zone traffic but loads the remaining local backends more. Default: 70 %.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::zone_failover_below"))]
     pub zone_failover_below: Rate,
-    /// Time for a new, recovered or resumed backend to ramp from 10 % to its full weight, up to 1 hour. Backends that are added
-    /// to an empty list start at full weight. Default: zero, which disables slow start.
+    /// Time for a new, recovered or resumed backend to ramp from 10 % to its full weight, up to 1 hour.
+    /// Backends that are added to an empty list start at full weight. Default: zero, which disables slow
+    /// start.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::slow_start"))]
     pub slow_start: Duration,
-    /// Time constant of [`Policy::PeakEwma`], 1 ms to 1 hour. With a shorter one, a backend that was slow is tried
-    /// again sooner. Default: 10 s.
+    /// Time constant of [`Policy::PeakEwma`], 1 ms to 1 hour. With a shorter one, a backend that was slow is
+    /// tried again sooner. Default: 10 s.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::ewma_decay"))]
     pub ewma_decay: Duration,
-    /// Timing of active health checks. Only [`with_health_check`](crate::Balancer::with_health_check) uses it.
+    /// Timing of active health checks. Only [`with_health_check`](crate::Balancer::with_health_check) uses
+    /// it.
     pub checks: CheckConfig,
-    /// Passive outlier detection, from the results that picks record. By default, five consecutive failures eject a
-    /// backend for 30 s, and at most 10 % of the backends, or one, are ejected at once. Any further such backend
-    /// gets a tenth of its weight until a request succeeds. The last usable backend is not ejected.
+    /// Passive outlier detection, from the results that picks record. By default, five consecutive failures
+    /// eject a backend for 30 s, and at most 10 % of the backends, or one, are ejected at once. Any further
+    /// such backend gets a tenth of its weight until a request succeeds. The last usable backend is not
+    /// ejected.
     pub outliers: OutlierConfig,
-    /// How long a backend may answer nothing, while others answer, before requests that a timeout around `Balance` drops
-    /// count as its failures. Only time in which such a request waits counts.
-    /// Zero disables the rule. Default: 1 s.
+    /// How long a backend may answer nothing, while others answer, before requests that a timeout around
+    /// `Balance` drops count as its failures. Only time in which such a request waits counts. Zero disables
+    /// the rule. Default: 1 s.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::silence_max"))]
     pub silence_max: Duration,
-    /// Panic threshold: while a smaller fraction of the backends is healthy, health is ignored. Default: zero, which
-    /// disables it.
+    /// Panic threshold: while a smaller fraction of the backends is healthy, health is ignored. Default:
+    /// zero, which disables it.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::panic_below"))]
     pub panic_below: Rate,
     /// RNG seed. Default: `None`, a random seed, so that processes do not pick in step. Set it in tests.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::seed"))]
     pub seed: Option<u64>,
-    /// The value of the label `balancer` in metrics. Give each balancer in a process its own. Default: `"default"`.
+    /// The value of the label `balancer` in metrics. Give each balancer in a process its own. Default:
+    /// `"default"`.
     #[cfg_attr(feature = "serde", serde(deserialize_with = "fields::name"))]
     pub name: String,
 }

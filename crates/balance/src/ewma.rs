@@ -10,7 +10,8 @@ use quorate_resilience::Time;
 
 /// A latency estimate that jumps to peaks and otherwise decays exponentially.
 pub(crate) struct Ewma {
-    /// The tick of the last update, and the estimate in nanoseconds as an `f32`. Zero before the first sample.
+    /// The tick of the last update, and the estimate in nanoseconds as an `f32`. Zero before the first
+    /// sample.
     state: AtomicU64,
     /// The start in nanoseconds, plus one, of the first request since one last ended. Zero if there is none.
     waiting_since: AtomicU64,
@@ -40,8 +41,8 @@ impl Ewma {
         }
     }
 
-    /// The estimate in nanoseconds, or `None` before the first sample. It decays while no sample arrives, so a backend
-    /// that was slow is tried again. It is at least the time for which requests have hung.
+    /// The estimate in nanoseconds, or `None` before the first sample. It decays while no sample arrives, so
+    /// a backend that was slow is tried again. It is at least the time for which requests have hung.
     #[inline]
     pub(crate) fn estimate(&self, now: Time) -> Option<f32> {
         let state = self.state.load(Relaxed);

@@ -15,10 +15,11 @@ pub struct BalancerStatus {
     pub healthy: usize,
     /// Whether a pick would find a backend.
     pub has_usable: bool,
-    /// Whether the [followed](crate::Balancer::follow) stream or its `connect` has panicked, so that the list is no
-    /// longer updated.
+    /// Whether the [followed](crate::Balancer::follow) stream or its `connect` has panicked, so that the list
+    /// is no longer updated.
     pub has_follower_panicked: bool,
-    /// Whether the [followed source](crate::Balancer::follow_source) has stopped, so that the list is no longer updated.
+    /// Whether the [followed source](crate::Balancer::follow_source) has stopped, so that the list is no
+    /// longer updated.
     pub has_source_stopped: bool,
 }
 

@@ -15,10 +15,11 @@ use crate::results::Suspicion;
 
 /// A guard for one request to the picked backend. It dereferences to the backend's value.
 ///
-/// The request counts as in flight until the guard is dropped, so keep it while a response body streams. Record the
-/// result with [`success`](Self::success) or [`failure`](Self::failure); only the first call counts. A guard that is
-/// dropped without a result counts as cancelled, which does not affect the backend's health, so record your own
-/// timeout as a failure. For a streamed response, see [`responded`](Self::responded).
+/// The request counts as in flight until the guard is dropped, so keep it while a response body streams.
+/// Record the result with [`success`](Self::success) or [`failure`](Self::failure); only the first call
+/// counts. A guard that is dropped without a result counts as cancelled, which does not affect the backend's
+/// health, so record your own timeout as a failure. For a streamed response, see
+/// [`responded`](Self::responded).
 #[must_use = "the request counts as in flight only while the guard lives"]
 pub struct Pick<T> {
     pub(crate) slot: Arc<Slot<T>>,
@@ -43,17 +44,19 @@ enum Progress {
 }
 
 thread_local! {
-    /// Counts the response futures that complete on this thread, to tell why another is dropped. A timeout drops a
-    /// future right after it polls it. Hedging drops it after the winner completes.
+    /// Counts the response futures that complete on this thread, to tell why another is dropped. A timeout
+    /// drops a future right after it polls it. Hedging drops it after the winner completes.
     static RESPONSES: Cell<u32> = const { Cell::new(0) };
 }
 
-/// A backend that gets no new requests; see [`Balancer::drain`](crate::Balancer::drain). Dropping it changes nothing.
+/// A backend that gets no new requests; see [`Balancer::drain`](crate::Balancer::drain). Dropping it changes
+/// nothing.
 pub struct Drain<T>(pub(crate) Arc<Slot<T>>);
 
 /// A backend's value and the state that survives updates.
 ///
-/// The fields that a request writes come first, next to the reference count, so that it touches few cache lines.
+/// The fields that a request writes come first, next to the reference count, so that it touches few cache
+/// lines.
 #[repr(C)]
 pub(crate) struct Slot<T> {
     pub(crate) in_flight: InFlight,
@@ -95,7 +98,8 @@ impl<T> Pick<T> {
         &self.slot.name
     }
 
-    /// Records that the backend answered, and its latency. Rejecting a bad request is a success too. Takes no lock.
+    /// Records that the backend answered, and its latency. Rejecting a bad request is a success too. Takes no
+    /// lock.
     #[inline]
     pub fn success(&mut self) {
         if self.record(Ending::Success) {
@@ -103,7 +107,8 @@ impl<T> Pick<T> {
         }
     }
 
-    /// Records that the backend failed or timed out. It takes a lock, and an ejection applies before it returns.
+    /// Records that the backend failed or timed out. It takes a lock, and an ejection applies before it
+    /// returns.
     pub fn failure(&mut self) {
         if !self.record(Ending::Failure) {
             return;
@@ -115,7 +120,8 @@ impl<T> Pick<T> {
 
     /// Records the latency of a response that has begun to stream, and leaves the result open. Takes no lock.
     ///
-    /// Call [`failure`](Self::failure) if the stream then breaks. Otherwise dropping the guard counts as a success.
+    /// Call [`failure`](Self::failure) if the stream then breaks. Otherwise dropping the guard counts as a
+    /// success.
     #[inline]
     pub fn responded(&mut self) {
         if self.record(Ending::Success) {
@@ -124,23 +130,27 @@ impl<T> Pick<T> {
         }
     }
 
-    /// Whether the backend is ejected or unhealthy, or has enough consecutive failures for an ejection. Takes no lock.
+    /// Whether the backend is ejected or unhealthy, or has enough consecutive failures for an ejection. Takes
+    /// no lock.
     ///
-    /// After a failure, it tells a failover from a broken backend apart from a retry of a request that may fail anywhere.
+    /// After a failure, it tells a failover from a broken backend apart from a retry of a request that may
+    /// fail anywhere.
     pub fn is_failing(&self) -> bool {
         self.slot.is_suspected_beyond(Suspicion::ErrorProne)
     }
 
     /// Declares that the request now waits only for the backend (feature `tower`).
     ///
-    /// Dropping the guard without a result then counts towards [`Config::silence_max`](crate::Config::silence_max), so a
-    /// frozen backend is ejected even if each caller gives up before your timeout.
+    /// Dropping the guard without a result then counts towards
+    /// [`Config::silence_max`](crate::Config::silence_max), so a frozen backend is ejected even if each
+    /// caller gives up before your timeout.
     #[cfg(feature = "tower")]
     pub fn awaiting_response(&mut self) {
         let _ = self.track::<()>(std::task::Poll::Pending);
     }
 
-    /// Notes a rejection that ejects nothing, so that the backend does not attract requests by answering them early.
+    /// Notes a rejection that ejects nothing, so that the backend does not attract requests by answering them
+    /// early.
     #[cfg(feature = "http")]
     pub(crate) fn note_rejection(&mut self) {
         self.excuse();
@@ -166,7 +176,8 @@ impl<T> Pick<T> {
         }
     }
 
-    /// Notes a poll of the response future, so that a timeout which drops the guard can count against the backend.
+    /// Notes a poll of the response future, so that a timeout which drops the guard can count against the
+    /// backend.
     #[cfg(feature = "tower")]
     #[inline]
     pub(crate) fn track<R>(&mut self, poll: std::task::Poll<R>) -> std::task::Poll<R> {
@@ -227,7 +238,8 @@ impl<T> Slot<T> {
 }
 
 impl<T> Drain<T> {
-    /// Waits until the backend has no request in flight. It works after the backend is removed from the list, too.
+    /// Waits until the backend has no request in flight. It works after the backend is removed from the list,
+    /// too.
     ///
     /// Cancel safe. Wrap it in a timeout to bound the wait.
     pub async fn idle(&self) {

@@ -20,7 +20,8 @@ pub(crate) struct Registry<T> {
     pub(crate) entries: BTreeMap<NodeId, Entry<T>>,
     pub(crate) health: Health,
     is_panicking: bool,
-    /// Whether each healthy backend is failing. Ejected backends that pass their checks then get requests too.
+    /// Whether each healthy backend is failing. Ejected backends that pass their checks then get requests
+    /// too.
     pub(crate) are_all_failing: bool,
     /// `None` once the balancer has stopped.
     pub(crate) publisher: Option<Publisher<BalancerStatus, BalancerEvent>>,
@@ -59,7 +60,8 @@ impl<T> Registry<T> {
         }
     }
 
-    /// Adds backends that are not in the list yet, reweights the others, and returns the entries that are gone.
+    /// Adds backends that are not in the list yet, reweights the others, and returns the entries that are
+    /// gone.
     pub(crate) fn replace<A>(
         &mut self,
         now: Time,
@@ -157,7 +159,8 @@ impl<T> Registry<T> {
         self.entries.values().filter(|entry| !entry.is_in_service()).map(|entry| entry.slot.id)
     }
 
-    /// Whether no backend serves. The cap on ejections leaves backends in service that keep failing, so those do not count.
+    /// Whether no backend serves. The cap on ejections leaves backends in service that keep failing, so those
+    /// do not count.
     pub(crate) fn is_outage(&mut self, now: Time, config: &Config) -> bool {
         for entry in self.entries.values_mut().filter(|entry| entry.is_in_service()) {
             entry.report_successes(&mut self.health, now, config);
@@ -178,8 +181,8 @@ impl<T> Registry<T> {
         }
     }
 
-    /// Notes a request to come back later, which `Balance` has counted as a success. Returns whether the backend serves
-    /// next to nothing else.
+    /// Notes a request to come back later, which `Balance` has counted as a success. Returns whether the
+    /// backend serves next to nothing else.
     pub(crate) fn keeps_shedding(&mut self, now: Time, slot: &Arc<Slot<T>>, config: &Config) -> bool {
         entry_of(&mut self.entries, slot).is_some_and(|entry| {
             entry.report_successes(&mut self.health, now, config);
@@ -187,7 +190,8 @@ impl<T> Registry<T> {
         })
     }
 
-    /// Records a request that its caller gave up on. Returns how many failures to record for it and earlier ones.
+    /// Records a request that its caller gave up on. Returns how many failures to record for it and earlier
+    /// ones.
     pub(crate) fn record_abandoned(
         &mut self,
         now: Time,
@@ -267,8 +271,8 @@ impl<T> Registry<T> {
         }
     }
 
-    /// Builds the tiers: for each priority the local zone and the other zones, then the backends that await their first
-    /// check, and the last resorts.
+    /// Builds the tiers: for each priority the local zone and the other zones, then the backends that await
+    /// their first check, and the last resorts.
     pub(crate) fn routes(&self, config: &Config, previous: &Routes<T>, random: &Random) -> Routes<T> {
         let is_usable = |entry: &Entry<T>| match entry.health {
             BackendState::Healthy => true,
@@ -298,8 +302,8 @@ impl<T> Registry<T> {
 
         let mut tiers = BTreeMap::<_, Vec<_>>::new();
         for entry in self.entries.values().filter(|entry| !entry.is_draining()) {
-            // The cap on ejections can leave failing backends in service. They share the first tier that works, where
-            // their few requests show when they have recovered.
+            // The cap on ejections can leave failing backends in service. They share the first tier that
+            // works, where their few requests show when they have recovered.
             let priority = working.first().map_or(entry.priority, |first| entry.priority.max(*first));
             let (healthy, total) = local.get(&priority).copied().unwrap_or_default();
             let is_remote = config.zone_failover_below.is_reached(healthy, total) && !is_local(entry);

@@ -31,7 +31,8 @@ pub(crate) struct Results {
 struct Shedding {
     since: Time,
     shed: u32,
-    /// All responses. `Balance` and the layer report at different times, so the two counts can be a little apart.
+    /// All responses. `Balance` and the layer report at different times, so the two counts can be a little
+    /// apart.
     total: u32,
     /// The time of the latest such request, and the total then.
     latest: (Time, u32),
@@ -78,8 +79,8 @@ impl Results {
         self.failure_rate = self.failure_rate * KEPT + (1.0 - KEPT);
     }
 
-    /// Records that a response which counted as a success asked the caller to come back later. Returns whether that has
-    /// lasted longer than a burst.
+    /// Records that a response which counted as a success asked the caller to come back later. Returns
+    /// whether that has lasted longer than a burst.
     pub(crate) fn shed(&mut self, now: Time) -> bool {
         self.shedding.take_if(|&mut Shedding { shed, total, latest: (at, total_then), .. }| {
             let has_recovered = now.since(at) >= BURST_MAX && total - total_then > 2;
@@ -92,7 +93,8 @@ impl Results {
         now.since(shedding.since) >= BURST_MAX
     }
 
-    /// Records a request that its caller gave up on. Returns when the silence began, once it has lasted `silence_max`.
+    /// Records a request that its caller gave up on. Returns when the silence began, once it has lasted
+    /// `silence_max`.
     pub(crate) fn abandoned(&mut self, sent: Time, now: Time, silence_max: Duration) -> Option<Time> {
         let since = sent.max(self.answered_at);
         let silence =
@@ -121,5 +123,6 @@ impl Results {
 
 /// Trouble that lasts this long is not a burst.
 pub(crate) const BURST_MAX: Duration = Duration::from_secs(1);
-/// The average covers about 16 requests: two failures close together make a backend error-prone, and one does not.
+/// The average covers about 16 requests: two failures close together make a backend error-prone, and one does
+/// not.
 const KEPT: f32 = 15.0 / 16.0;

@@ -95,7 +95,8 @@ struct Refusal {
 const SKIPS_MAX: usize = 8;
 
 impl<T> Retrier<T> {
-    /// Creates rules that send a request at most `attempts` times, apart from [stale connections](Retries::record_stale).
+    /// Creates rules that send a request at most `attempts` times, apart from
+    /// [stale connections](Retries::record_stale).
     ///
     /// # Errors
     ///
@@ -203,12 +204,13 @@ impl<T> Retries<'_, T> {
         }
     }
 
-    /// Records that a reused connection closed before the response. Returns whether to send the request again at once, on
-    /// a new connection to the same backend.
+    /// Records that a reused connection closed before the response. Returns whether to send the request again
+    /// at once, on a new connection to the same backend.
     ///
-    /// The server may have closed the connection while it was idle. So a resend uses an attempt only if it breaks too. Once
-    /// the request has broken a new connection, each resend uses an attempt, and is left to [`retry`](Self::retry) while a
-    /// backend is untried. Those resends are charged to the budget, because the request has reached a server.
+    /// The server may have closed the connection while it was idle. So a resend uses an attempt only if it
+    /// breaks too. Once the request has broken a new connection, each resend uses an attempt, and is left to
+    /// [`retry`](Self::retry) while a backend is untried. Those resends are charged to the budget, because
+    /// the request has reached a server.
     pub fn record_stale(&mut self, pick: &mut Pick<T>, is_idempotent: bool) -> bool {
         if self.has_resent {
             self.suspect_crash();
@@ -309,7 +311,8 @@ impl<T> Retries<'_, T> {
         }
     }
 
-    /// Picks a usable backend outside `tried`, preferring one that works. It adds each backend that it considers to `tried`.
+    /// Picks a usable backend outside `tried`, preferring one that works. It adds each backend that it
+    /// considers to `tried`.
     fn pick_usable(&self, tried: &mut Tried) -> Option<Pick<T>> {
         let mut failing = None;
         for pick in std::iter::from_fn(|| self.retrier.balancer.pick_untried(tried).ok()).take(SKIPS_MAX) {
@@ -325,7 +328,8 @@ impl<T> Retries<'_, T> {
     fn pick_another(&self) -> Option<Pick<T>> {
         let balancer = &self.retrier.balancer;
         let mut tried = self.tried.clone();
-        // A backend that is out of service may have recovered. After one bad response, a frozen one is not worth the wait.
+        // A backend that is out of service may have recovered. After one bad response, a frozen one is not
+        // worth the wait.
         let is_worth_trying = |pick: &Pick<T>| {
             self.refusal
                 .is_none_or(|refusal| refusal.keeps_failing || !refusal.is_throttled && !pick.seems_frozen())

@@ -58,8 +58,8 @@ pub(crate) struct Eligible<'a> {
 
 /// A SplitMix64 generator that threads share.
 ///
-/// Racing threads may draw the same number. That does no harm here, and saves an atomic read-modify-write. The
-/// alignment keeps its writes off the cache lines that picks only read.
+/// Racing threads may draw the same number. That does no harm here, and saves an atomic read-modify-write.
+/// The alignment keeps its writes off the cache lines that picks only read.
 #[repr(align(128))]
 pub(crate) struct Random(pub(crate) AtomicU64);
 
@@ -257,7 +257,8 @@ impl Eligible<'_> {
 }
 
 impl<T> Member<T> {
-    /// Whether this backend may take a turn of `other`. One that fails fast looks idle, and would take them all.
+    /// Whether this backend may take a turn of `other`. One that fails fast looks idle, and would take them
+    /// all.
     #[inline]
     fn may_relieve(&self, other: &Self) -> bool {
         let allowed = Suspicion::ErrorProne as u8;

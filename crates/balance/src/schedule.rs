@@ -1,4 +1,5 @@
-//! A precomputed cycle of smooth weighted round robin, which also serves as a table for weighted random choice.
+//! A precomputed cycle of smooth weighted round robin, which also serves as a table for weighted random
+//! choice.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -12,8 +13,8 @@ pub(crate) struct Schedule {
 impl Schedule {
     /// Builds the cycle for weights above zero, of which there is at least one.
     ///
-    /// `start` must be random. A fixed start would favour the first turns if the weights change often, and would send
-    /// the first requests of all processes to one backend.
+    /// `start` must be random. A fixed start would favour the first turns if the weights change often, and
+    /// would send the first requests of all processes to one backend.
     pub(crate) fn new(weights: &[u64], start: u32) -> Self {
         let counts = turn_counts(weights);
         // Indexes with the same count are staggered, so that their turns do not bunch together.
@@ -51,7 +52,8 @@ pub(crate) fn below(random: u32, bound: usize) -> usize {
     ((u64::from(random) * bound as u64) >> 32) as usize
 }
 
-/// Each weight's turns per cycle: exact if the cycle fits in [`TURNS_MAX`], and otherwise rounded, to at least one.
+/// Each weight's turns per cycle: exact if the cycle fits in [`TURNS_MAX`], and otherwise rounded, to at
+/// least one.
 fn turn_counts(weights: &[u64]) -> Vec<u64> {
     let divisor = weights.iter().copied().fold(0, gcd);
     let total = weights.iter().sum::<u64>();

@@ -24,8 +24,8 @@ use crate::{Balancer, NoBackend, Pick, Tried, tried};
 
 /// A tower service that sends each request to one of a [`Balancer`]'s services, and records the result.
 ///
-/// Clones are cheap and share the balancer, so it needs no `Buffer`. Each request uses a clone of its backend. A
-/// `Balance` may keep a removed backend's service alive until its next call.
+/// Clones are cheap and share the balancer, so it needs no `Buffer`. Each request uses a clone of its
+/// backend. A `Balance` may keep a removed backend's service alive until its next call.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -48,18 +48,21 @@ use crate::{Balancer, NoBackend, Pick, Tried, tried};
 ///
 /// # Readiness
 ///
-/// `poll_ready` is always ready, because the pick can depend on the request. If the picked backend is not ready, the
-/// response future waits for up to 32 backends and uses the first that becomes ready. A request with a session key waits
-/// for its own backend. Put a concurrency limit and a timeout around this service to bound the waiting requests.
+/// `poll_ready` is always ready, because the pick can depend on the request. If the picked backend is not
+/// ready, the response future waits for up to 32 backends and uses the first that becomes ready. A request
+/// with a session key waits for its own backend. Put a concurrency limit and a timeout around this service to
+/// bound the waiting requests.
 ///
 /// # Results
 ///
-/// A request is in flight until its response future completes. For HTTP, use `until_body_ends` (feature `http`) to count
-/// the response body too. A backend whose `poll_ready` fails gets a failure, and the request goes to another one.
+/// A request is in flight until its response future completes. For HTTP, use `until_body_ends` (feature
+/// `http`) to count the response body too. A backend whose `poll_ready` fails gets a failure, and the request
+/// goes to another one.
 ///
 /// A dropped future counts as cancelled, unless its backend has answered nothing for
-/// [`Config::silence_max`](crate::Config::silence_max) while others have. A timeout around this service therefore ejects
-/// a frozen backend. A hedged request that is dropped because another one won does not count.
+/// [`Config::silence_max`](crate::Config::silence_max) while others have. A timeout around this service
+/// therefore ejects a frozen backend. A hedged request that is dropped because another one won does not
+/// count.
 ///
 /// # Errors
 ///
@@ -73,7 +76,8 @@ pub struct Balance<S: Service<R>, R> {
     take_attempt: Option<fn(&mut R) -> Option<Attempt>>,
     /// Whether `tried` or `take_attempt` is set, so that a plain call checks one flag.
     reads_history: bool,
-    /// Saves two atomic operations per call. It is filled on the second call, because many clones make only one.
+    /// Saves two atomic operations per call. It is filled on the second call, because many clones make only
+    /// one.
     routes: Option<RoutesCache<S>>,
     was_called: bool,
     /// Whether a retry layer's classification may eject a backend.
@@ -107,11 +111,11 @@ pin_project! {
 impl<S: Service<R>, R> Balance<S, R> {
     /// Creates a service that counts errors as failures and responses as successes.
     ///
-    /// Inside a `ClientLayer`, responses that the layer classifies as failures can eject a backend too. They do not once you call
-    /// [`failure_if`](Self::failure_if) or [`key_by`](Self::key_by).
+    /// Inside a `ClientLayer`, responses that the layer classifies as failures can eject a backend too. They
+    /// do not once you call [`failure_if`](Self::failure_if) or [`key_by`](Self::key_by).
     ///
-    /// For `http` requests, prefer `Balance::http` (feature `http`). This form cannot read a request's extensions, so it learns of a
-    /// `ClientLayer`'s earlier attempts only if it runs in the layer's task.
+    /// For `http` requests, prefer `Balance::http` (feature `http`). This form cannot read a request's
+    /// extensions, so it learns of a `ClientLayer`'s earlier attempts only if it runs in the layer's task.
     pub fn new(balancer: Balancer<S>) -> Self {
         Self {
             balancer,
@@ -138,12 +142,13 @@ impl<S: Service<R>, R> Balance<S, R> {
         Self { key: Some(key), routes: None, trusts_layer: false, ..self }
     }
 
-    /// Sets where a request keeps the backends that it has tried, so that an outer retry layer's attempts avoid them.
+    /// Sets where a request keeps the backends that it has tried, so that an outer retry layer's attempts
+    /// avoid them.
     ///
     /// `ClientLayer` of `quorate-resilience` does not need this; see `Balance::http`.
     ///
-    /// The attempts must share the set, for example as an `Arc<Mutex<Tried>>` in the extensions of an HTTP request. Once
-    /// each usable backend has been tried, the set is cleared for another round.
+    /// The attempts must share the set, for example as an `Arc<Mutex<Tried>>` in the extensions of an HTTP
+    /// request. Once each usable backend has been tried, the set is cleared for another round.
     #[must_use]
     pub fn tried_in(self, tried: fn(&R) -> Option<&Mutex<Tried>>) -> Self {
         Self { tried: Some(tried), reads_history: true, routes: None, ..self }
@@ -221,10 +226,11 @@ impl<S: Service<R>, R> Balance<S, R> {
 
 #[cfg(feature = "http")]
 impl<S: Service<http::Request<B>>, B> Balance<S, http::Request<B>> {
-    /// Like [`new`](Self::new), for `http` requests inside a `ClientLayer` of `quorate-resilience` (feature `http`).
+    /// Like [`new`](Self::new), for `http` requests inside a `ClientLayer` of `quorate-resilience` (feature
+    /// `http`).
     ///
-    /// It finds the backends of a request's earlier attempts in the request's extensions. Any middleware that keeps the
-    /// extensions can lie between the layer and this service, including a `Buffer`.
+    /// It finds the backends of a request's earlier attempts in the request's extensions. Any middleware that
+    /// keeps the extensions can lie between the layer and this service, including a `Buffer`.
     ///
     /// ```
     /// use quorate_balance::{Balance, Balancer, Policy};

@@ -21,7 +21,8 @@ impl Tried {
         Self { key: None, first: [None; 4], rest: Vec::new() }
     }
 
-    /// Creates an empty set for a request with a session key, which [`Policy::Affinity`](crate::Policy::Affinity) uses.
+    /// Creates an empty set for a request with a session key, which
+    /// [`Policy::Affinity`](crate::Policy::Affinity) uses.
     pub fn with_key(key: impl AsRef<[u8]>) -> Self {
         Self { key: Some(KeyHash::of(key.as_ref())), ..Self::new() }
     }
@@ -37,7 +38,8 @@ impl Tried {
         self.first[0].is_none()
     }
 
-    /// Forgets the backends but keeps the key, for another round after [`NoBackend::AllTried`](crate::NoBackend).
+    /// Forgets the backends but keeps the key, for another round after
+    /// [`NoBackend::AllTried`](crate::NoBackend).
     pub fn clear(&mut self) {
         self.first = [None; 4];
         self.rest.clear();

@@ -17,7 +17,8 @@ type Client = Balance<BoxCloneSyncService<u64, (), io::Error>, u64>;
 
 const FROZEN: u64 = u64::MAX;
 
-/// Two backends with these latencies in milliseconds. Each request is a duration that is added to the latency.
+/// Two backends with these latencies in milliseconds. Each request is a duration that is added to the
+/// latency.
 fn client(config: Config, latencies: [u64; 2]) -> Client {
     let balancer = Balancer::new(config).expect("valid config");
     let connect = |backend: usize| {

@@ -11,10 +11,10 @@ use crate::{Causality, Dot, Error, Retired, VersionVector};
 
 /// A dotted version vector set: the concurrent values (siblings) of one key, with their causal context.
 ///
-/// A client reads the [`values`](Self::values) and the [`context`](Self::context), then passes that context to
-/// [`put`](Self::put). The write replaces exactly the values that the client saw. Only concurrent writes become
-/// siblings: two writes with the same context leave two values, while a read in between leaves one. Replicas converge
-/// when they [`sync`](Self::sync), in any order and any number of times.
+/// A client reads the [`values`](Self::values) and the [`context`](Self::context), then passes that context
+/// to [`put`](Self::put). The write replaces exactly the values that the client saw. Only concurrent writes
+/// become siblings: two writes with the same context leave two values, while a read in between leaves one.
+/// Replicas converge when they [`sync`](Self::sync), in any order and any number of times.
 ///
 /// ```
 /// use quorate_clocks::{DottedSet, StoreId, VersionVector};
@@ -30,8 +30,8 @@ use crate::{Causality, Dot, Error, Retired, VersionVector};
 ///
 /// # Cost
 ///
-/// 240 bytes, plus each value and 32 bytes for its dot on the heap. `put` is linear in values and actors. `sync` is
-/// linear in those of both sets, times the logarithm of the actor count.
+/// 240 bytes, plus each value and 32 bytes for its dot on the heap. `put` is linear in values and actors.
+/// `sync` is linear in those of both sets, times the logarithm of the actor count.
 #[doc(alias("DVV", "DVVSet", "dotted version vector", "siblings", "multi-value register"))]
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct DottedSet<T> {
@@ -60,11 +60,11 @@ impl<T> DottedSet<T> {
         self.values.iter().map(|(dot, value)| (*dot, value))
     }
 
-    /// Iterates mutably over the siblings, to update metadata stored with a value. Use [`put`](Self::put) for a new
-    /// value.
+    /// Iterates mutably over the siblings, to update metadata stored with a value. Use [`put`](Self::put) for
+    /// a new value.
     ///
-    /// [`sync`](Self::sync) does not compare values that have the same dot. After each sync, the caller must merge such
-    /// metadata with an idempotent, commutative and associative operation.
+    /// [`sync`](Self::sync) does not compare values that have the same dot. After each sync, the caller must
+    /// merge such metadata with an idempotent, commutative and associative operation.
     pub fn iter_mut(&mut self) -> impl ExactSizeIterator<Item = (Dot, &mut T)> + '_ {
         self.values.iter_mut().map(|(dot, value)| (*dot, value))
     }
@@ -74,7 +74,8 @@ impl<T> DottedSet<T> {
         self.values.len()
     }
 
-    /// Whether the set has no values. An emptied set is a tombstone and must be kept; see [`remove`](Self::remove).
+    /// Whether the set has no values. An emptied set is a tombstone and must be kept; see
+    /// [`remove`](Self::remove).
     pub fn is_empty(&self) -> bool {
         self.values.is_empty()
     }
@@ -84,14 +85,15 @@ impl<T> DottedSet<T> {
         &self.clock
     }
 
-    /// Writes `value` on the replica `actor`, replacing the values that `context` covers, and returns its dot.
+    /// Writes `value` on the replica `actor`, replacing the values that `context` covers, and returns its
+    /// dot.
     ///
-    /// An empty context makes a blind write, which becomes a sibling of all existing values. Persist the set before a
-    /// client or another replica learns of the dot.
+    /// An empty context makes a blind write, which becomes a sibling of all existing values. Persist the set
+    /// before a client or another replica learns of the dot.
     ///
-    /// The context may be ahead of this replica, because the client may have read another one. A forged context is
-    /// therefore undetectable, and can hide another replica's future writes. With untrusted clients, sign the contexts
-    /// or accept only those that this replica already covers:
+    /// The context may be ahead of this replica, because the client may have read another one. A forged
+    /// context is therefore undetectable, and can hide another replica's future writes. With untrusted
+    /// clients, sign the contexts or accept only those that this replica already covers:
     ///
     /// ```
     /// # use quorate_clocks::{DottedSet, StoreId, VersionVector};
@@ -103,8 +105,8 @@ impl<T> DottedSet<T> {
     ///
     /// # Errors
     ///
-    /// - [`Error::ActorReused`] if `context` counts more writes by `actor` than this set does. Either the context is
-    ///   forged, or the write would reuse a dot and other replicas would discard it.
+    /// - [`Error::ActorReused`] if `context` counts more writes by `actor` than this set does. Either the
+    ///   context is forged, or the write would reuse a dot and other replicas would discard it.
     /// - [`Error::Retired`], [`Error::Exhausted`], [`Error::TooManyActors`] or [`Error::TooManySiblings`].
     pub fn put(&mut self, context: &VersionVector, actor: StoreId, value: T) -> Result<Dot, Error> {
         self.clock.vouch(actor, context)?;
@@ -124,9 +126,9 @@ impl<T> DottedSet<T> {
 
     /// Removes the values that `context` covers. The clock remains, so a stale replica cannot resurrect them.
     ///
-    /// Keep an emptied set as a tombstone while any replica may have the key. A new set in its place would reuse dots,
-    /// and the next sync would silently discard the new values. [`VersionVector::vouch`] can detect this before the
-    /// sync.
+    /// Keep an emptied set as a tombstone while any replica may have the key. A new set in its place would
+    /// reuse dots, and the next sync would silently discard the new values. [`VersionVector::vouch`] can
+    /// detect this before the sync.
     ///
     /// # Errors
     ///
@@ -137,11 +139,12 @@ impl<T> DottedSet<T> {
         Ok(())
     }
 
-    /// Merges another replica's set: adds its new values and removes those it has superseded. Idempotent, commutative
-    /// and associative.
+    /// Merges another replica's set: adds its new values and removes those it has superseded. Idempotent,
+    /// commutative and associative.
     ///
-    /// A set does not know its own actor, so it cannot detect that the local disk was rolled back. Such a replica would
-    /// reuse dots and lose writes. Check with [`VersionVector::vouch`] before `sync` and [`remove`](Self::remove):
+    /// A set does not know its own actor, so it cannot detect that the local disk was rolled back. Such a
+    /// replica would reuse dots and lose writes. Check with [`VersionVector::vouch`] before `sync` and
+    /// [`remove`](Self::remove):
     ///
     /// ```
     /// # use quorate_clocks::{DottedSet, Error, StoreId, VersionVector};
@@ -182,13 +185,13 @@ impl<T> DottedSet<T> {
     /// Marks `actor` as retired and returns its known number of writes.
     ///
     /// The actor can no longer write to this set or to any set that syncs with it. Its entry stays until
-    /// [`compact`](Self::compact). One of its values on another replica still arrives with the next sync and can be
-    /// replaced as usual.
+    /// [`compact`](Self::compact). One of its values on another replica still arrives with the next sync and
+    /// can be replaced as usual.
     ///
     /// # Errors
     ///
-    /// - [`Error::ActorInUse`] if the set holds a value from `actor`. Overwrite it from another actor with the full
-    ///   [`context`](Self::context), or [`remove`](Self::remove) it.
+    /// - [`Error::ActorInUse`] if the set holds a value from `actor`. Overwrite it from another actor with
+    ///   the full [`context`](Self::context), or [`remove`](Self::remove) it.
     /// - [`Error::TooManyActors`] if the actor is unknown and the context is full.
     pub fn retire(&mut self, actor: StoreId) -> Result<u64, Error> {
         if self.holds(actor) {
@@ -197,17 +200,17 @@ impl<T> DottedSet<T> {
         self.clock.retire(actor)
     }
 
-    /// Prunes the entries of [settled](Retired::settle_sets) actors and returns the number pruned. [Distribute the
-    /// list](Retired#distribute-the-list-first) to all nodes first.
+    /// Prunes the entries of [settled](Retired::settle_sets) actors and returns the number pruned.
+    /// [Distribute the list](Retired#distribute-the-list-first) to all nodes first.
     ///
-    /// Keep the list as long as the data. Compact incoming sets before syncing them, and pass client contexts through
-    /// [`Retired::compact`]. This rejects stale copies that could resurrect removed values. Do not [`put`](Self::put)
-    /// as a listed actor.
+    /// Keep the list as long as the data. Compact incoming sets before syncing them, and pass client contexts
+    /// through [`Retired::compact`]. This rejects stale copies that could resurrect removed values. Do not
+    /// [`put`](Self::put) as a listed actor.
     ///
     /// # Errors
     ///
-    /// [`Error::Retired`] if this set [predates](Retired::admit) the settlement, or [`Error::ActorInUse`] if it holds a
-    /// value from a listed actor.
+    /// [`Error::Retired`] if this set [predates](Retired::admit) the settlement, or [`Error::ActorInUse`] if
+    /// it holds a value from a listed actor.
     pub fn compact(&mut self, retired: &Retired) -> Result<usize, Error> {
         retired.admit(&self.clock)?;
         if let Some((dot, _)) = self.values.iter().find(|(dot, _)| retired.contains(dot.actor())) {
@@ -240,11 +243,12 @@ impl<T> DottedSet<T> {
         self.values.get(first).is_some_and(|(dot, _)| dot.actor() == actor)
     }
 
-    /// Encodes the clock (as [`VersionVector::to_bytes`]), the number of values per actor, then the length-prefixed
-    /// values.
+    /// Encodes the clock (as [`VersionVector::to_bytes`]), the number of values per actor, then the
+    /// length-prefixed values.
     ///
-    /// Dots are implied, because an actor's values are its latest writes. Numbers are varints, so a short value has one
-    /// byte of overhead. `encode` writes a value. For raw bytes, use `|value, out| out.extend_from_slice(value)`.
+    /// Dots are implied, because an actor's values are its latest writes. Numbers are varints, so a short
+    /// value has one byte of overhead. `encode` writes a value. For raw bytes, use
+    /// `|value, out| out.extend_from_slice(value)`.
     pub fn to_bytes(&self, mut encode: impl FnMut(&T, &mut Vec<u8>)) -> Vec<u8> {
         let mut out = Vec::new();
         self.clock.write_to(&mut out);

@@ -13,8 +13,8 @@ use crate::HybridStamp;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// A counter is at its maximum. Normal counting takes centuries to get there, so the state is probably corrupt or
-    /// forged. Start a new actor with a new `StoreId`.
+    /// A counter is at its maximum. Normal counting takes centuries to get there, so the state is probably
+    /// corrupt or forged. Start a new actor with a new `StoreId`.
     #[error("clock counter overflow: nothing changed; check for corrupt state and start a new actor")]
     Exhausted,
 
@@ -61,10 +61,9 @@ pub enum Error {
         bound: HybridStamp,
     },
 
-    /// The wall clock is more than `HybridConfig::leap_max` past the persisted bound.
-    /// Bounds cannot decrease, so following a wrong clock would keep this node's timestamps in the future. Correct the
-    /// clock. If the node really was down that long, call
-    /// `HybridClock::propose_leap`.
+    /// The wall clock is more than `HybridConfig::leap_max` past the persisted bound. Bounds cannot decrease,
+    /// so following a wrong clock would keep this node's timestamps in the future. Correct the clock. If the
+    /// node really was down that long, call `HybridClock::propose_leap`.
     #[error(
         "no bound proposed: wall clock {wall} is more than `leap_max` past the persisted bound {bound}; \
          correct the clock, or call `propose_leap` if it is right"
@@ -76,8 +75,8 @@ pub enum Error {
         bound: HybridStamp,
     },
 
-    /// The actor is retired and cannot record events: use a new `StoreId`. Also returned for a vector or set that
-    /// predates the actor's [pruning](crate::Retired): fetch the current state from a peer.
+    /// The actor is retired and cannot record events: use a new `StoreId`. Also returned for a vector or set
+    /// that predates the actor's [pruning](crate::Retired): fetch the current state from a peer.
     #[error(
         "operation rejected: actor {actor} is retired; use a new `StoreId`, or fetch current state from a peer"
     )]
@@ -86,15 +85,16 @@ pub enum Error {
         actor: StoreId,
     },
 
-    /// The result would exceed the actor limit. Retire and compact unused actors, or look for a peer that generates
-    /// spurious IDs.
+    /// The result would exceed the actor limit. Retire and compact unused actors, or look for a peer that
+    /// generates spurious IDs.
     #[error("operation rejected: more than {limit} actors; retire and compact unused actors")]
     TooManyActors {
         /// The maximum number of actors.
         limit: usize,
     },
 
-    /// The result would exceed the sibling limit. Read the siblings and write one resolved value with their context.
+    /// The result would exceed the sibling limit. Read the siblings and write one resolved value with their
+    /// context.
     #[error(
         "update rejected: more than {limit} concurrent values; read them and write one value with their context"
     )]
@@ -105,8 +105,8 @@ pub enum Error {
 
     /// A received vector counts more events from an actor than that actor has recorded.
     ///
-    /// The actor's state was lost or rolled back, or two nodes share a `StoreId`. Continuing would reuse event IDs and
-    /// silently lose data. Wipe this node's state and rejoin with a new `StoreId`.
+    /// The actor's state was lost or rolled back, or two nodes share a `StoreId`. Continuing would reuse
+    /// event IDs and silently lose data. Wipe this node's state and rejoin with a new `StoreId`.
     ///
     /// Verify the claim before wiping anything. A sender can forge a vector, for example the context of a
     /// [`DottedSet::put`](crate::DottedSet::put). In that case, only reject the request.
@@ -127,11 +127,13 @@ pub enum Error {
     #[error("join rejected: the clock identities overlap; create clocks with `fork` instead of copying them")]
     Overlap,
 
-    /// An interval tree clock without an identity cannot record events. It came from `peek` or was consumed by `join`.
+    /// An interval tree clock without an identity cannot record events. It came from `peek` or was consumed
+    /// by `join`.
     #[error("event not recorded: the interval tree clock has no identity; `fork` a clock that has one")]
     Anonymous,
 
-    /// An identity tree would exceed the depth limit. Fork a clock with a larger share, or join unused clocks.
+    /// An identity tree would exceed the depth limit. Fork a clock with a larger share, or join unused
+    /// clocks.
     #[error(
         "fork rejected: the identity tree would exceed {limit} levels; fork another clock or join unused ones"
     )]
@@ -140,8 +142,8 @@ pub enum Error {
         limit: usize,
     },
 
-    /// An identity or event tree would exceed the node limit, or have no room for a local event. Join unused clocks.
-    /// Discard a received history that is far larger than is normal for the group.
+    /// An identity or event tree would exceed the node limit, or have no room for a local event. Join unused
+    /// clocks. Discard a received history that is far larger than is normal for the group.
     #[error("operation rejected: the interval tree would exceed {limit} nodes; join unused clocks")]
     TreeTooLarge {
         /// The maximum number of tree nodes.
@@ -174,8 +176,8 @@ pub enum Error {
         limit: usize,
     },
 
-    /// The actor cannot be retired or pruned while it has values in the set or ready messages in the buffer. Overwrite
-    /// or remove the values, or poll the messages.
+    /// The actor cannot be retired or pruned while it has values in the set or ready messages in the buffer.
+    /// Overwrite or remove the values, or poll the messages.
     #[error(
         "operation rejected: actor {actor} still has values or ready messages; replace or poll them first"
     )]
@@ -237,8 +239,9 @@ pub enum Error {
 impl Error {
     /// Whether the failed operation took effect.
     ///
-    /// Returns [`Outcome::Unknown`] for a failed commit wait (`BoundedClock::commit_wait`), because the caller
-    /// has usually written by then: repeat the wait, not the write. Otherwise returns [`Outcome::NotDone`].
+    /// Returns [`Outcome::Unknown`] for a failed commit wait (`BoundedClock::commit_wait`), because the
+    /// caller has usually written by then: repeat the wait, not the write. Otherwise returns
+    /// [`Outcome::NotDone`].
     pub const fn outcome(&self) -> Outcome {
         match self {
             Self::WaitTooLong { .. } | Self::Stalled => Outcome::Unknown,

@@ -15,7 +15,8 @@ mod source;
 mod stamp;
 mod vector;
 
-// These modules and the hidden methods serve `quorate-clocks`, which pins this crate's version. Any release may change them.
+// These modules and the hidden methods serve `quorate-clocks`, which pins this crate's version. Any release
+// may change them.
 #[cfg(feature = "serde")]
 #[doc(hidden)]
 pub mod serial;

@@ -44,8 +44,8 @@ macro_rules! by_bytes {
 }
 
 by_bytes!(deserialize_bytes: Dot);
-// Variable-size types use `byte_buf`, which allocates. `bytes` may pass through a fixed buffer (4,096 bytes in
-// ciborium).
+// Variable-size types use `byte_buf`, which allocates. `bytes` may pass through a fixed buffer (4,096 bytes
+// in ciborium).
 by_bytes!(deserialize_byte_buf: VersionVector, VectorClock, Retired);
 
 #[doc(hidden)]
@@ -111,8 +111,8 @@ fn hex_byte(pair: &[u8]) -> Option<u8> {
     Some(digit(high)? << 4 | digit(low)?)
 }
 
-/// Accepts both bytes and text. serde buffers tagged, untagged and flattened types, and its buffer claims to be
-/// human-readable even when it holds a binary format's bytes.
+/// Accepts both bytes and text. serde buffers tagged, untagged and flattened types, and its buffer claims to
+/// be human-readable even when it holds a binary format's bytes.
 pub struct Form<T> {
     pub bytes: fn(&[u8]) -> Result<T, Error>,
     pub text: fn(&str) -> Result<T, Error>,

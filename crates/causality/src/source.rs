@@ -12,9 +12,9 @@ use quorate_core::Time;
 
 /// A source of physical time, in nanoseconds since an epoch that the source defines.
 ///
-/// [`now`](Self::now) must be monotonic across threads: after a backward step it holds its value until the clock
-/// catches up. [`reading`](Self::reading) is the raw value, for callers such as `HybridClock`
-/// that handle steps themselves. A monotonic clock only needs to implement `now`.
+/// [`now`](Self::now) must be monotonic across threads: after a backward step it holds its value until the
+/// clock catches up. [`reading`](Self::reading) is the raw value, for callers such as `HybridClock` that
+/// handle steps themselves. A monotonic clock only needs to implement `now`.
 pub trait TimeSource {
     /// Returns the current time, no earlier than any previous result.
     fn now(&self) -> Time;
@@ -27,8 +27,8 @@ pub trait TimeSource {
 
 /// The system's wall clock, in nanoseconds since the Unix epoch.
 ///
-/// Leap seconds follow the operating system. Dates before 1970 read as zero. `now` costs one atomic operation more than
-/// `reading`.
+/// Leap seconds follow the operating system. Dates before 1970 read as zero. `now` costs one atomic operation
+/// more than `reading`.
 #[doc(alias("wall clock", "system clock"))]
 #[cfg(feature = "std")]
 #[cfg_attr(docsrs, doc(cfg(feature = "std")))]

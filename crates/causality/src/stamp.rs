@@ -15,12 +15,12 @@ use crate::wire::Reader;
 
 /// A hybrid logical timestamp: 48 bits of Unix milliseconds and a 16-bit counter in one `u64`.
 ///
-/// The range ends in the year 10889. The integer, byte and text forms all sort like the timestamp, so each works as a
-/// database key. Two nodes can issue the same timestamp: use a `UniqueStamp` for cluster-wide
+/// The range ends in the year 10889. The integer, byte and text forms all sort like the timestamp, so each
+/// works as a database key. Two nodes can issue the same timestamp: use a `UniqueStamp` for cluster-wide
 /// uniqueness.
 ///
-/// Adding or subtracting a `Duration` moves the timestamp by its whole milliseconds, keeps the counter and saturates.
-/// Subtracting two timestamps gives the `Duration` between their milliseconds.
+/// Adding or subtracting a `Duration` moves the timestamp by its whole milliseconds, keeps the counter and
+/// saturates. Subtracting two timestamps gives the `Duration` between their milliseconds.
 ///
 /// ```
 /// use quorate_clocks::hybrid::HybridStamp;
@@ -56,8 +56,8 @@ impl HybridStamp {
         self.0
     }
 
-    /// The physical part, in milliseconds since the Unix epoch. It can lead the wall clock by the allowed skew, plus 1
-    /// ms for each overflow of the 16-bit counter.
+    /// The physical part, in milliseconds since the Unix epoch. It can lead the wall clock by the allowed
+    /// skew, plus 1 ms for each overflow of the 16-bit counter.
     pub const fn millis(self) -> u64 {
         self.0 >> 16
     }

@@ -1,7 +1,7 @@
 use quorate_core::Rng;
 
-/// How far a randomized search backtracks from a dead end. The distance grows with each dead end, so that even an early
-/// wrong choice is undone. It resets when the search gets further than before.
+/// How far a randomized search backtracks from a dead end. The distance grows with each dead end, so that
+/// even an early wrong choice is undone. It resets when the search gets further than before.
 pub(super) struct Backtrack {
     furthest: usize,
     distance: usize,

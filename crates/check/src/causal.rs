@@ -13,8 +13,8 @@ use accesses::Accesses;
 /// POPL 2017, section 3).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Causality {
-    /// Weak causal consistency (CC). Reads respect causality, but even one process can change its view of the order of
-    /// concurrent writes.
+    /// Weak causal consistency (CC). Reads respect causality, but even one process can change its view of the
+    /// order of concurrent writes.
     Weak,
     /// Causal convergence (CCv). All processes agree on one order of writes.
     Convergent,
@@ -46,7 +46,8 @@ pub enum BadPatternKind {
     WriteCORead,
     /// Reads disagree on the order of writes. Operations: two writes on the cycle.
     CyclicCF,
-    /// A read of the initial value after a write that the process must have seen. Operations: the write, the read.
+    /// A read of the initial value after a write that the process must have seen. Operations: the write, the
+    /// read.
     WriteHBInitRead,
     /// One process saw writes in a cyclic order. Operations: two of the writes.
     CyclicHB,
@@ -67,10 +68,11 @@ pub enum CausalError {
 
 /// Checks causal consistency. Returns the first bad pattern, or `None` if the history is consistent.
 ///
-/// A write with an unknown outcome counts only if it was read. It is ordered after its process's earlier operations.
+/// A write with an unknown outcome counts only if it was read. It is ordered after its process's earlier
+/// operations.
 ///
-/// For n operations and p processes, this takes O(n · p) memory and O(n · p · log n) time. [`Causality::Memory`]
-/// repeats that per process until a fixed point, at most n times.
+/// For n operations and p processes, this takes O(n · p) memory and O(n · p · log n) time.
+/// [`Causality::Memory`] repeats that per process until a fixed point, at most n times.
 ///
 /// ```
 /// use quorate_check::causal::{BadPatternKind, Causality, causal};
@@ -90,8 +92,8 @@ pub enum CausalError {
 ///
 /// # Errors
 ///
-/// Fails if the history has operations other than reads and writes, writes a value twice to one object, writes nil, or
-/// is too large.
+/// Fails if the history has operations other than reads and writes, writes a value twice to one object,
+/// writes nil, or is too large.
 #[doc(alias = "causal consistency")]
 pub fn causal(history: &History, causality: Causality) -> Result<Option<BadPattern>, CausalError> {
     causal_within(history, causality, Budget::default().bytes)

@@ -24,10 +24,11 @@ type Progress<'a> = &'a dyn Fn(Outcome);
 
 /// Runs the program with this process's arguments and standard streams.
 ///
-/// Returns 0 if the history passed, 1 if it violates the model, and 2 for an unknown verdict or an error. When
-/// `--time-limit` is reached, the check goes on in another thread until the process exits.
-// This function and the two that lead to `Check::run` are inline, so the checkers for all seven models are compiled
-// in the program that calls them. Otherwise they would be over half the build time of every user of this crate.
+/// Returns 0 if the history passed, 1 if it violates the model, and 2 for an unknown verdict or an error.
+/// When `--time-limit` is reached, the check goes on in another thread until the process exits.
+// This function and the two that lead to `Check::run` are inline, so the checkers for all seven models are
+// compiled in the program that calls them. Otherwise they would be over half the build time of every user of
+// this crate.
 #[inline]
 pub fn main() -> ExitCode {
     // clap would report an invalid argument that precedes `--help`.
@@ -153,8 +154,8 @@ fn recording<'a>(options: &Options, bytes: &'a [u8]) -> Result<Recording<'a>, Re
     Ok(if options.ignore_times { recording.ignore_times() } else { recording })
 }
 
-/// Maps the initial value to nil for checkers that assume it. A non-initial nil becomes a word that no file can
-/// contain.
+/// Maps the initial value to nil for checkers that assume it. A non-initial nil becomes a word that no file
+/// can contain.
 fn initial_to_nil(value: &Value, is_initial: impl Fn(&Value) -> bool) -> Value {
     match value {
         _ if is_initial(value) => Value::Nil,

@@ -63,7 +63,8 @@ pub struct Additions {
     pub recovered: Vec<Value>,
 }
 
-/// Detects lost writes by comparing the final read of one set with the [`Call::Add`] operations in its history.
+/// Detects lost writes by comparing the final read of one set with the [`Call::Add`] operations in its
+/// history.
 ///
 /// Keys and earlier reads are ignored. An item that may have been removed can be present or absent.
 #[doc(alias = "lost writes")]

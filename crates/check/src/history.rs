@@ -9,9 +9,9 @@ pub use crate::words::Answer;
 
 /// A history of concurrent operations: invocations and responses in real-time order.
 ///
-/// Call [`invoke`](Self::invoke) before sending a request, and [`returned`](Self::returned) or [`failed`](Self::failed)
-/// after its response. After a timeout, call neither. The outcome stays *unknown*, because the request may still take
-/// effect.
+/// Call [`invoke`](Self::invoke) before sending a request, and [`returned`](Self::returned) or
+/// [`failed`](Self::failed) after its response. After a timeout, call neither. The outcome stays *unknown*,
+/// because the request may still take effect.
 ///
 /// A history grows without limit. `quorate_sim::Recorder` is a bounded, shareable wrapper.
 ///
@@ -40,8 +40,8 @@ pub struct Operation<I = Call, O = Value> {
     pub key: Value,
     /// The request.
     pub call: I,
-    /// The invocation time. Only the order of times matters. An operation that starts exactly when another returns is
-    /// concurrent with it.
+    /// The invocation time. Only the order of times matters. An operation that starts exactly when another
+    /// returns is concurrent with it.
     pub invoked: u64,
     /// The outcome.
     pub reply: Reply<O>,
@@ -75,8 +75,8 @@ pub struct Counts {
     pub failed: usize,
     /// Operations with an unknown outcome.
     pub unknown: usize,
-    /// Events, records and lines of a file that are not part of an operation, such as nemesis events. Blank lines and
-    /// comments do not count.
+    /// Events, records and lines of a file that are not part of an operation, such as nemesis events. Blank
+    /// lines and comments do not count.
     pub skipped: usize,
 }
 

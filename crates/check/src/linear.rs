@@ -27,11 +27,13 @@ pub(super) use minimal::minimal_with_format;
 pub use minimal::{Minimal, Start, minimal};
 pub(super) use prepare::Item;
 
-/// Checks linearizability: each operation appears to take effect atomically between its invocation and its response.
+/// Checks linearizability: each operation appears to take effect atomically between its invocation and its
+/// response.
 ///
-/// Keys are checked separately, because linearizability is local (Herlihy and Wing, "Linearizability", TOPLAS 1990,
-/// section 3.3). Failed operations are ignored. An unknown one may take effect at any time after its invocation, or
-/// never. A history with no successful operation holds trivially, so look at [`History::counts`] too.
+/// Keys are checked separately, because linearizability is local (Herlihy and Wing, "Linearizability", TOPLAS
+/// 1990, section 3.3). Failed operations are ignored. An unknown one may take effect at any time after its
+/// invocation, or never. A history with no successful operation holds trivially, so look at
+/// [`History::counts`] too.
 ///
 /// To explain a [`Verdict::Violated`], reduce it with [`minimal()`] and print [`Minimal::lines`].
 ///
@@ -51,9 +53,9 @@ pub(super) use prepare::Item;
 ///
 /// The problem is NP-complete. If `budget` runs out, the result is [`Verdict::Unknown`].
 ///
-/// Histories of reads and unique writes take O(n log n) with the zone algorithm (Gibbons and Korach, "Testing Shared
-/// Memories", SIAM J. Comput. 1997, section 4). Others use a memoized depth-first search with just-in-time
-/// linearization (Lowe, "Testing for linearizability", CCPE 2017, section 4). The
+/// Histories of reads and unique writes take O(n log n) with the zone algorithm (Gibbons and Korach, "Testing
+/// Shared Memories", SIAM J. Comput. 1997, section 4). Others use a memoized depth-first search with
+/// just-in-time linearization (Lowe, "Testing for linearizability", CCPE 2017, section 4). The
 /// [design page](crate::manual::design) lists the optimizations.
 #[doc(alias("linearizability", "Knossos", "Porcupine"))]
 pub fn linearizable<M: Model>(model: &M, history: &History<M::Input, M::Output>, budget: &Budget) -> Verdict {
@@ -102,8 +104,8 @@ fn decide<M: Model>(
                     let ids = search.ids();
                     let (longest, blocked) = search.longest();
                     let violation = Violation { key, longest, blocked };
-                    // With lookahead, a search fails before it reaches the invalid response, so `locate` must find
-                    // that.
+                    // With lookahead, a search fails before it reaches the invalid response, so `locate` must
+                    // find that.
                     if !search.looks_ahead() {
                         return Verdict::Violated(violation);
                     }
@@ -122,8 +124,8 @@ fn decide<M: Model>(
                     }
                 }
                 Progress::Paused => {
-                    // A randomized search can succeed where the depth-first search is stuck behind an early wrong
-                    // choice.
+                    // A randomized search can succeed where the depth-first search is stuck behind an early
+                    // wrong choice.
                     let mut other = Search::new(model, operations, search.prepared.clone());
                     let allowed = limit.min(budget.configurations.saturating_sub(spent));
                     let found = other.randomized_search(allowed, free.saturating_sub(search.bytes()));
@@ -187,8 +189,8 @@ pub enum Verdict {
 #[doc(alias = "linearization")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Witness {
-    /// The ordered operation IDs for each key. Unknown reads, and unknown operations that the order does not need, are
-    /// omitted.
+    /// The ordered operation IDs for each key. Unknown reads, and unknown operations that the order does not
+    /// need, are omitted.
     pub orders: Vec<(Value, Vec<usize>)>,
 }
 
@@ -197,11 +199,11 @@ pub struct Witness {
 pub struct Violation {
     /// The affected key.
     pub key: Value,
-    /// The longest valid order found among operations invoked before `blocked` returned. It can be shorter than the
-    /// longest possible if the search ended early.
+    /// The longest valid order found among operations invoked before `blocked` returned. It can be shorter
+    /// than the longest possible if the search ended early.
     pub longest: Vec<usize>,
-    /// The ID of the first operation found whose response leaves no valid order. If no search was needed, it is any of
-    /// the conflicting operations.
+    /// The ID of the first operation found whose response leaves no valid order. If no search was needed, it
+    /// is any of the conflicting operations.
     pub blocked: usize,
 }
 
@@ -217,11 +219,11 @@ pub struct Exhausted {
 /// Resource limits after which a check returns [`Verdict::Unknown`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Budget {
-    /// The maximum number of search states, across all keys. Each takes about a microsecond; one with many concurrent
-    /// operations counts as several. Default: 10 million.
+    /// The maximum number of search states, across all keys. Each takes about a microsecond; one with many
+    /// concurrent operations counts as several. Default: 10 million.
     pub configurations: u64,
-    /// The maximum memory of the search, across all keys, in bytes. The history and indexes of linear size are extra. A
-    /// custom model must report its states' size through [`Model::weight`]. Default: 1 GiB.
+    /// The maximum memory of the search, across all keys, in bytes. The history and indexes of linear size
+    /// are extra. A custom model must report its states' size through [`Model::weight`]. Default: 1 GiB.
     pub bytes: usize,
 }
 
@@ -243,8 +245,8 @@ impl Verdict {
     }
 }
 
-/// Bisects for the first response that leaves no valid order. A probe that exceeds its budget counts as valid, which
-/// can only move the result later.
+/// Bisects for the first response that leaves no valid order. A probe that exceeds its budget counts as
+/// valid, which can only move the result later.
 fn locate<M: Model>(
     model: &M,
     operations: &[Operation<M::Input, M::Output>],
@@ -344,8 +346,8 @@ pub(super) fn state_bytes<M: Model>(model: &M, state: &M::State) -> usize {
     weight.saturating_add(weight / 4 + ALLOCATION_BYTES)
 }
 
-// Search states per object in the first round, which decides most objects. With a growth factor of 4, all earlier
-// rounds together cost at most a third of the last.
+// Search states per object in the first round, which decides most objects. With a growth factor of 4, all
+// earlier rounds together cost at most a third of the last.
 const FIRST_ROUND: u64 = 1_000;
 const ROUND_GROWTH: u64 = 4;
 /// The allocator's header and padding for a state's heap data.

@@ -21,7 +21,8 @@ pub(super) trait Minimizer<M: Model> {
     /// Whether no effort is left.
     fn is_exhausted(&self) -> bool;
 
-    /// Drops optional writes whose value no operation reads. Such a write cannot make an invalid history valid.
+    /// Drops optional writes whose value no operation reads. Such a write cannot make an invalid history
+    /// valid.
     fn without_unread(&self, mut items: Vec<Item>) -> Vec<Item> {
         let access = |item: Item| {
             let operation = self.operation(item.id);
@@ -51,8 +52,8 @@ pub(super) trait Minimizer<M: Model> {
         !item.relaxed && self.operation(item.id).output().is_some()
     }
 
-    /// Discards the responses at the indices that `discards` selects. Read-only operations among them are dropped
-    /// entirely.
+    /// Discards the responses at the indices that `discards` selects. Read-only operations among them are
+    /// dropped entirely.
     fn without_responses(&self, items: &[Item], discards: impl Fn(usize) -> bool) -> Vec<Item> {
         let left = items.iter().enumerate().filter_map(|(place, item)| {
             if !discards(place) {
@@ -65,7 +66,8 @@ pub(super) trait Minimizer<M: Model> {
         self.without_unread(left.collect())
     }
 
-    /// Discards each response, except `kept`, that the violation does not need. Returns false if it stops early.
+    /// Discards each response, except `kept`, that the violation does not need. Returns false if it stops
+    /// early.
     fn relax(&mut self, items: &mut Vec<Item>, kept: Option<OperationId>) -> bool {
         let is_removable = |_: &Self, item: Item| !item.relaxed && Some(item.id) != kept;
         self.delta_debug(items, is_removable, |this, items, piece| {
@@ -75,9 +77,9 @@ pub(super) trait Minimizer<M: Model> {
         })
     }
 
-    /// Drops operations without a response, as long as that creates no new violation: the `blamed` response alone, and
-    /// all the others together, must stay valid. Returns false if there are too many responses to try, or if it stops
-    /// early.
+    /// Drops operations without a response, as long as that creates no new violation: the `blamed` response
+    /// alone, and all the others together, must stay valid. Returns false if there are too many responses to
+    /// try, or if it stops early.
     fn drop_optional(&mut self, items: &mut Vec<Item>, blamed: OperationId) -> bool {
         let needed: Vec<_> = items.iter().filter(|item| self.is_needed(**item)).map(|item| item.id).collect();
         if needed.len() > NEEDED_MAX {
@@ -99,8 +101,8 @@ pub(super) trait Minimizer<M: Model> {
         })
     }
 
-    /// Runs [`delta_debug`] with `remove`, which returns the items that are left without a piece. Pieces with no item
-    /// that `is_removable` are skipped.
+    /// Runs [`delta_debug`] with `remove`, which returns the items that are left without a piece. Pieces with
+    /// no item that `is_removable` are skipped.
     fn delta_debug(
         &mut self,
         items: &mut Vec<Item>,
@@ -129,11 +131,11 @@ pub(super) enum Attempt<T> {
     Stop,
 }
 
-/// Delta debugging: attempts to remove ever smaller pieces, until no single item can be removed. Returns false if it
-/// stops before that.
+/// Delta debugging: attempts to remove ever smaller pieces, until no single item can be removed. Returns
+/// false if it stops before that.
 ///
-/// Each attempt takes linear time. So this stops if many items are left and many of their pieces are needed: such a
-/// counterexample is too long to read.
+/// Each attempt takes linear time. So this stops if many items are left and many of their pieces are needed:
+/// such a counterexample is too long to read.
 pub(super) fn delta_debug<T>(
     items: &mut Vec<T>,
     mut attempt: impl FnMut(&[T], Range<usize>) -> Attempt<T>,
@@ -175,9 +177,10 @@ pub(super) fn effort_max(operations: usize) -> u64 {
 
 /// The effort that even a short history may take.
 const EFFORT_BASE: u64 = 2_000_000;
-/// With more responses than this, a counterexample is too long to read, so its optional operations are all kept.
+/// With more responses than this, a counterexample is too long to read, so its optional operations are all
+/// kept.
 const NEEDED_MAX: usize = 64;
-/// Up to this many items are minimized exactly. With more, minimization stops once over `NEEDED_PIECES_MAX` pieces of
-/// one size are needed.
+/// Up to this many items are minimized exactly. With more, minimization stops once over `NEEDED_PIECES_MAX`
+/// pieces of one size are needed.
 pub(super) const EXACT_MAX: usize = 256;
 const NEEDED_PIECES_MAX: usize = 16;

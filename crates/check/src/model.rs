@@ -9,8 +9,8 @@ pub use crate::roles::{Role, Roles};
 
 /// The sequential specification of an object, against which histories are checked.
 ///
-/// Implement [`initial`](Self::initial) and [`step`](Self::step). Most other methods are hints that speed up the
-/// search. Their defaults are safe; an incorrect hint can cause a wrong verdict.
+/// Implement [`initial`](Self::initial) and [`step`](Self::step). Most other methods are hints that speed up
+/// the search. Their defaults are safe; an incorrect hint can cause a wrong verdict.
 ///
 /// ```
 /// use quorate_check::{Budget, History, Model, Value, linearizable};
@@ -46,8 +46,8 @@ pub trait Model {
 
     /// Applies `input` to `state`. Returns the next state, or `None` if `output` is not a legal response.
     ///
-    /// An `output` of `None` is unknown and matches any response; the next state must still be unique. This must be a
-    /// pure function.
+    /// An `output` of `None` is unknown and matches any response; the next state must still be unique. This
+    /// must be a pure function.
     fn step(
         &self,
         state: &Self::State,
@@ -60,8 +60,8 @@ pub trait Model {
         Effect::Any
     }
 
-    /// Lookahead hint: returns whether an [`Effect::Observe`] operation that is illegal in `state` could become legal
-    /// through [`Effect::Grow`] operations alone.
+    /// Lookahead hint: returns whether an [`Effect::Observe`] operation that is illegal in `state` could
+    /// become legal through [`Effect::Grow`] operations alone.
     ///
     /// For an append-only list, this tests whether `state` is a prefix of the value read.
     #[doc(alias = "lookahead")]
@@ -69,8 +69,8 @@ pub trait Model {
         true
     }
 
-    /// An incremental [`foresees`](Self::foresees). Called only if that was true before the [`Effect::Grow`] operation
-    /// `by` produced `state`, so checking the change is enough.
+    /// An incremental [`foresees`](Self::foresees). Called only if that was true before the [`Effect::Grow`]
+    /// operation `by` produced `state`, so checking the change is enough.
     fn still_foresees(
         &self,
         state: &Self::State,
@@ -81,39 +81,44 @@ pub trait Model {
         self.foresees(state, input, output)
     }
 
-    /// Returns whether the [`Effect::Any`] operation `by` could turn [`foresees`](Self::foresees) from false to true
-    /// for this observation.
+    /// Returns whether the [`Effect::Any`] operation `by` could turn [`foresees`](Self::foresees) from false
+    /// to true for this observation.
     fn may_restore(&self, _by: &Self::Input, _input: &Self::Input, _output: Option<&Self::Output>) -> bool {
         true
     }
 
     /// Returns whether the operation is a blind write, which does not read the state.
     ///
-    /// With [`Effect::Any`], it must always be legal and always produce the same state. With [`Effect::Grow`], it must
-    /// be legal in every state where [`foresees`](Self::foresees) is false for some observation, and other growth must
-    /// never be what makes it legal. If all writes are blind, the search merges states that are overwritten unread.
+    /// With [`Effect::Any`], it must always be legal and always produce the same state. With
+    /// [`Effect::Grow`], it must be legal in every state where [`foresees`](Self::foresees) is false for some
+    /// observation, and other growth must never be what makes it legal. If all writes are blind, the search
+    /// merges states that are overwritten unread.
     fn is_blind(&self, _input: &Self::Input) -> bool {
         false
     }
 
-    /// Tries to decide one object's history without a search, for example by finding a read of an unwritten value.
+    /// Tries to decide one object's history without a search, for example by finding a read of an unwritten
+    /// value.
     ///
-    /// Called when the search is slow, with operations in invocation order. The checker verifies [`Decision::Order`]
-    /// but trusts [`Decision::Impossible`].
+    /// Called when the search is slow, with operations in invocation order. The checker verifies
+    /// [`Decision::Order`] but trusts [`Decision::Impossible`].
     fn decide(&self, _operations: &[Span<'_, Self::Input, Self::Output>]) -> Decision {
         Decision::Unclear
     }
 
-    /// [`decide`](Self::decide) in near-linear time, for minimization. It may miss an order that `decide` finds.
+    /// [`decide`](Self::decide) in near-linear time, for minimization. It may miss an order that `decide`
+    /// finds.
     #[doc(hidden)]
     fn decide_quickly(&self, operations: &[Span<'_, Self::Input, Self::Output>]) -> Decision {
         self.decide(operations)
     }
 
-    /// Projects a collection's history onto some of its items, for minimization. Returns `None` if that is not possible.
+    /// Projects a collection's history onto some of its items, for minimization. Returns `None` if that is
+    /// not possible.
     ///
-    /// It drops the items and reads whose operations `keeps` rejects, and removes these items from the other responses.
-    /// The projection of a valid history must be valid. The operations are in invocation order; their times can tie.
+    /// It drops the items and reads whose operations `keeps` rejects, and removes these items from the other
+    /// responses. The projection of a valid history must be valid. The operations are in invocation order;
+    /// their times can tie.
     #[doc(hidden)]
     fn project(
         &self,
@@ -128,14 +133,14 @@ pub trait Model {
         format!("{state:?}")
     }
 
-    /// Classifies an operation as a register access to the whole state. Histories of reads and unique writes are then
-    /// decided in O(n log n), and most other register histories need no search either.
+    /// Classifies an operation as a register access to the whole state. Histories of reads and unique writes
+    /// are then decided in O(n log n), and most other register histories need no search either.
     fn access(&self, _input: &Self::Input, _output: Option<&Self::Output>) -> Access<Self::State> {
         Access::Other
     }
 
-    /// Identifies the state version that each operation reads or writes, or returns `None` if that cannot be inferred.
-    /// The default uses [`access`](Self::access).
+    /// Identifies the state version that each operation reads or writes, or returns `None` if that cannot be
+    /// inferred. The default uses [`access`](Self::access).
     fn roles(&self, operations: &[Span<'_, Self::Input, Self::Output>]) -> Option<Roles> {
         Roles::by_access(self, operations)
     }
@@ -146,14 +151,14 @@ pub trait Model {
         size_of::<Self::State>()
     }
 
-    /// Returns the only part of the object that the operation reads or writes, such as one set element. If all
-    /// operations have one, the parts are checked separately.
+    /// Returns the only part of the object that the operation reads or writes, such as one set element. If
+    /// all operations have one, the parts are checked separately.
     fn part(&self, _input: &Self::Input) -> Option<Value> {
         None
     }
 
-    /// Classifies an operation as an enqueue or a dequeue. If items are unique and nothing else changes the state, the
-    /// search infers the enqueue order from the dequeue order.
+    /// Classifies an operation as an enqueue or a dequeue. If items are unique and nothing else changes the
+    /// state, the search infers the enqueue order from the dequeue order.
     fn turn(&self, _input: &Self::Input, _output: Option<&Self::Output>) -> Turn<Self::Output> {
         Turn::Other
     }
@@ -165,7 +170,8 @@ pub(crate) type Projection<O> = Vec<(usize, Option<O>)>;
 /// The result of [`Model::decide`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Decision {
-    /// A valid order, as indices into the given slice. It includes all operations that returned and any others needed.
+    /// A valid order, as indices into the given slice. It includes all operations that returned and any
+    /// others needed.
     Order(Vec<usize>),
     /// No valid order exists.
     Impossible,
@@ -189,8 +195,8 @@ pub struct Span<'a, I, O> {
 /// How an operation can change the state; see [`Model::effect`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub enum Effect {
-    /// Read-only in every state where it is legal. A write of the current value does not qualify, because it would
-    /// change other states.
+    /// Read-only in every state where it is legal. A write of the current value does not qualify, because it
+    /// would change other states.
     Observe,
     /// A monotonic update, such as an append; see [`Model::foresees`].
     Grow,

@@ -10,8 +10,8 @@ use super::txn::{Anomaly, Transaction};
 
 /// Draws up to the last 200 operations as a timeline, with one lane per process.
 ///
-/// Each bar runs from invocation to response, or to the right edge if there was none. Bars are numbered by their
-/// position in `order`, and `blocked` is highlighted. See [`Operation::in_words`] for an example.
+/// Each bar runs from invocation to response, or to the right edge if there was none. Bars are numbered by
+/// their position in `order`, and `blocked` is highlighted. See [`Operation::in_words`] for an example.
 #[doc(alias("timeline", "visualize"))]
 pub fn svg<I: Display, O: Display>(
     title: &str,
@@ -128,7 +128,8 @@ fn draw<I: Display, O: Display>(
 
 /// Draws an anomaly's dependency cycle, with transactions as boxes and dependencies as arrows.
 ///
-/// If there are more than 60 transactions, only the last 59 are drawn. With `None`, the diagram says "no anomaly".
+/// If there are more than 60 transactions, only the last 59 are drawn. With `None`, the diagram says "no
+/// anomaly".
 pub fn cycle(title: &str, anomaly: Option<&Anomaly>, transactions: &[Transaction]) -> String {
     let involved = anomaly.map_or(&[][..], |anomaly| &anomaly.transactions);
     // The first box stands for all omitted transactions.
@@ -263,7 +264,8 @@ fn text_width(title: &str, captions: &[String]) -> f64 {
     captions.iter().map(|caption| width(caption, CHAR_WIDTH)).fold(width(title, TITLE_CHAR_WIDTH), f64::max)
 }
 
-/// Shortens `text` to `max_chars` characters by cutting out the middle, because either end of a state can matter.
+/// Shortens `text` to `max_chars` characters by cutting out the middle, because either end of a state can
+/// matter.
 pub(super) fn cut_middle(text: &str, max_chars: usize) -> String {
     let count = text.chars().count();
     if count <= max_chars {

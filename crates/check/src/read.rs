@@ -25,45 +25,46 @@
 //! | Jepsen's log | `INFO  jepsen.util - 0 :invoke :cas [1 2]` |
 //! | JSON lines | `{"process":0,"type":"ok","f":"read","value":3}`, in sequence or in one array |
 //!
-//! A process is a number or a name. The type is `invoke`, `ok`, `fail` (no effect) or `info` (unknown outcome). A key
-//! is given in `:key`, or by making every value a `[key value]` pair. As in Elle, a transaction needs no `:f`, and a
-//! file of transactions may hold completions only.
+//! A process is a number or a name. The type is `invoke`, `ok`, `fail` (no effect) or `info` (unknown
+//! outcome). A key is given in `:key`, or by making every value a `[key value]` pair. As in Elle, a
+//! transaction needs no `:f`, and a file of transactions may hold completions only.
 //!
 //! Files may be UTF-8, UTF-16 or UTF-32, with any line ending. Bytes that are not UTF-8 are read as Latin-1.
 //!
 //! # What is skipped
 //!
-//! Nemesis events and other records are skipped, and [`Recording::counts`] counts them. Whatever looks like a client's
-//! event but cannot be understood is an error. So is a malformed number such as `1x`, a write without a value, an event
-//! with two values, and a response that has an unrecognized field in place of its value.
+//! Nemesis events and other records are skipped, and [`Recording::counts`] counts them. Whatever looks like a
+//! client's event but cannot be understood is an error. So is a malformed number such as `1x`, a write
+//! without a value, an event with two values, and a response that has an unrecognized field in place of its
+//! value.
 //!
-//! [`parse_strict`] also rejects whatever is not valid in the format. [`parse`] is for histories that are mixed with
-//! other output: it skips and counts lines of other text, lets other fields hold anything with matching brackets, and
-//! accepts `007`, `1.` and a trailing comma.
+//! [`parse_strict`] also rejects whatever is not valid in the format. [`parse`] is for histories that are
+//! mixed with other output: it skips and counts lines of other text, lets other fields hold anything with
+//! matching brackets, and accepts `007`, `1.` and a trailing comma.
 //!
 //! # Order
 //!
-//! Events are in real-time order, unless their times contradict the file, as in joined files. They are then sorted.
-//! A time is a number or an RFC 3339 date in `:time`, `:timestamp` or `:ts`, or a date at the start of a log line.
-//! [`Recording::ignore_times`] turns sorting off.
+//! Events are in real-time order, unless their times contradict the file, as in joined files. They are then
+//! sorted. A time is a number or an RFC 3339 date in `:time`, `:timestamp` or `:ts`, or a date at the start
+//! of a log line. [`Recording::ignore_times`] turns sorting off.
 //!
 //! # Interpretation
 //!
-//! An operation is unknown if it has no completion, or if its process invokes another first. So is a `fail` whose value
-//! is `:timed-out` or `:timeout`, or whose `:error` starts with one of them; the error of a transaction is ignored. In
-//! a text log, the error follows the value.
+//! An operation is unknown if it has no completion, or if its process invokes another first. So is a `fail`
+//! whose value is `:timed-out` or `:timeout`, or whose `:error` starts with one of them; the error of a
+//! transaction is ignored. In a text log, the error follows the value.
 //!
-//! The completion's value counts: it replaces the argument of a write, compare-and-set or transaction, and supplies any
-//! argument that was nil. An acknowledgement such as `"ok"`, `true` or nil does not.
+//! The completion's value counts: it replaces the argument of a write, compare-and-set or transaction, and
+//! supplies any argument that was nil. An acknowledgement such as `"ok"`, `true` or nil does not.
 //!
-//! A queue `drain` is a sequence of dequeues. A counter increment without a value adds 1. If any increment's response
-//! differs from its argument, all such responses are read as new totals.
+//! A queue `drain` is a sequence of dequeues. A counter increment without a value adds 1. If any increment's
+//! response differs from its argument, all such responses are read as new totals.
 //!
-//! In a text log, a failed `:cas` without an error means that the comparison failed. In other formats it carries no
-//! information. [`Recording::failed_cas`] overrides this.
+//! In a text log, a failed `:cas` without an error means that the comparison failed. In other formats it
+//! carries no information. [`Recording::failed_cas`] overrides this.
 //!
-//! A read of nil means that no value was present. Knossos instead accepts it in any state, which hides lost values.
-//! [`Recording::nil_read`] selects that behaviour.
+//! A read of nil means that no value was present. Knossos instead accepts it in any state, which hides lost
+//! values. [`Recording::nil_read`] selects that behaviour.
 
 mod calls;
 mod cursor;
@@ -98,9 +99,9 @@ use event::Events;
 
 /// Like [`parse`], but the whole file must be valid in its format.
 ///
-/// JSON is as in RFC 8259. EDN may also have the forms that Clojure prints: ratios, `0x1F`, `##Inf` and namespaced maps.
-/// It may nest 64 levels. A text log may have any other lines. Each of its invocations and successes needs a value in EDN,
-/// and its last line a line ending.
+/// JSON is as in RFC 8259. EDN may also have the forms that Clojure prints: ratios, `0x1F`, `##Inf` and
+/// namespaced maps. It may nest 64 levels. A text log may have any other lines. Each of its invocations and
+/// successes needs a value in EDN, and its last line a line ending.
 ///
 /// # Errors
 ///
@@ -112,7 +113,8 @@ pub fn parse_strict(bytes: &[u8], format: Option<Format>) -> Result<Recording<'_
     Ok(recording)
 }
 
-/// Parses a history file in linear time and memory. If `format` is `None`, it is detected from the first events.
+/// Parses a history file in linear time and memory. If `format` is `None`, it is detected from the first
+/// events.
 ///
 /// To reject a file that is not valid in its format, use [`parse_strict`].
 ///

@@ -6,8 +6,8 @@ use super::model::{Access, Effect, Model, Span};
 pub struct Roles {
     /// One role per operation, in the order given.
     pub each: Vec<Role>,
-    /// Whether this is the only possible assignment. If false, it can prove the history valid, but a failure falls back
-    /// to the search.
+    /// Whether this is the only possible assignment. If false, it can prove the history valid, but a failure
+    /// falls back to the search.
     pub certain: bool,
 }
 

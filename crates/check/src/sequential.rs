@@ -14,12 +14,13 @@ pub use minimal::minimal_sequential;
 
 /// Checks sequential consistency: some valid total order of the operations preserves each process's order.
 ///
-/// The definition is from Lamport, "How to Make a Multiprocessor Computer That Correctly Executes Multiprocess
-/// Programs", IEEE Trans. Comput. 1979. It ignores real time and is not local, so all keys are checked together. An
-/// unknown operation may take effect anywhere after its process's earlier operations, or never.
+/// The definition is from Lamport, "How to Make a Multiprocessor Computer That Correctly Executes
+/// Multiprocess Programs", IEEE Trans. Comput. 1979. It ignores real time and is not local, so all keys are
+/// checked together. An unknown operation may take effect anywhere after its process's earlier operations, or
+/// never.
 ///
-/// In a [`Violation`], `key` is [`Value::Nil`], `longest` is the longest valid order, and `blocked` is an operation
-/// that could not extend it.
+/// In a [`Violation`], `key` is [`Value::Nil`], `longest` is the longest valid order, and `blocked` is an
+/// operation that could not extend it.
 ///
 /// ```
 /// use quorate_check::{Budget, Call, History, Register, Value, linearizable, sequential};
@@ -37,9 +38,9 @@ pub use minimal::minimal_sequential;
 ///
 /// # Cost
 ///
-/// The problem is NP-complete. The search is depth-first and applies reads as early as possible. If it is slow, up to
-/// half of `budget` goes to [`linearizable`], whose order is also valid and easier to find. If the budget runs out, the
-/// result is [`Verdict::Unknown`].
+/// The problem is NP-complete. The search is depth-first and applies reads as early as possible. If it is
+/// slow, up to half of `budget` goes to [`linearizable`], whose order is also valid and easier to find. If
+/// the budget runs out, the result is [`Verdict::Unknown`].
 #[doc(alias = "sequential consistency")]
 pub fn sequential<M: Model>(model: &M, history: &History<M::Input, M::Output>, budget: &Budget) -> Verdict {
     let operations = history.operations();
@@ -66,7 +67,8 @@ pub fn sequential<M: Model>(model: &M, history: &History<M::Input, M::Output>, b
     decide(&mut search, budget)
 }
 
-/// Whether each process waits for a response before its next invocation, so that real-time order implies program order.
+/// Whether each process waits for a response before its next invocation, so that real-time order implies
+/// program order.
 fn has_sequential_processes<I, O>(operations: &[Operation<I, O>]) -> bool {
     let mut all: Vec<&Operation<I, O>> = operations.iter().collect();
     all.sort_by_key(|operation| (operation.process, operation.invoked));
@@ -95,7 +97,8 @@ fn decide<M: Model>(search: &mut Search<'_, M>, budget: &Budget) -> Verdict {
                 None => return search.violated(),
             }
         }
-        // Try the chains from `next` on. If none can advance, backtrack and try the chains after the last choice.
+        // Try the chains from `next` on. If none can advance, backtrack and try the chains after the last
+        // choice.
         loop {
             if let Some(chain) = (next..search.chains.len()).find(|chain| search.may_follow(*chain)) {
                 search.follow(chain, true);
@@ -142,8 +145,8 @@ struct Search<'a, M: Model> {
     best: Best,
 }
 
-/// The longest partial order found. It shares its first `common` operations with the trail, so an update copies only
-/// the rest.
+/// The longest partial order found. It shares its first `common` operations with the trail, so an update
+/// copies only the rest.
 #[derive(Default)]
 struct Best {
     order: Vec<usize>,
@@ -210,8 +213,8 @@ impl<'a, M: Model> Search<'a, M> {
         self.seen.bytes() + self.states.bytes() + self.states_bytes
     }
 
-    /// Applies each read that is next in its chain and legal. This loses no solution, because a read does not change
-    /// the state.
+    /// Applies each read that is next in its chain and legal. This loses no solution, because a read does not
+    /// change the state.
     fn observe(&mut self) {
         let mut any = true;
         while any {

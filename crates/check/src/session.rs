@@ -13,8 +13,8 @@ use super::value::Value;
 use constraints::Ranked;
 use order::Order;
 
-/// A session guarantee (Terry et al., "Session Guarantees for Weakly Consistent Replicated Data", PDIS 1994, section
-/// 4). Each process is one session.
+/// A session guarantee (Terry et al., "Session Guarantees for Weakly Consistent Replicated Data", PDIS 1994,
+/// section 4). Each process is one session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Guarantee {
     /// A read returns the session's last write or a later version.
@@ -25,8 +25,8 @@ pub enum Guarantee {
     MonotonicWrites,
     /// A write is ordered after the versions that the session has read.
     WritesFollowReads,
-    /// A read returns a written value or the initial one, as the paper assumes. The offending read is both `first` and
-    /// `second` in the [`BrokenGuarantee`].
+    /// A read returns a written value or the initial one, as the paper assumes. The offending read is both
+    /// `first` and `second` in the [`BrokenGuarantee`].
     NoThinAir,
 }
 
@@ -39,20 +39,20 @@ pub struct BrokenGuarantee {
     pub first: usize,
     /// The later operation's ID.
     pub second: usize,
-    /// For a violation across objects, two reads by another session: one that sees `second`, and a later one that
-    /// misses `first`.
+    /// For a violation across objects, two reads by another session: one that sees `second`, and a later one
+    /// that misses `first`.
     pub seen: Option<(usize, usize)>,
 }
 
 /// How the checker orders the versions of an object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum VersionOrder {
-    /// Values are integers in version order, such as timestamps or log positions, with [`Value::Nil`] first. Writes
-    /// that did not return are ignored. Equal values are one version, so retried writes are allowed.
+    /// Values are integers in version order, such as timestamps or log positions, with [`Value::Nil`] first.
+    /// Writes that did not return are ignored. Equal values are one version, so retried writes are allowed.
     Values,
-    /// The order is inferred. Each session's reads must follow some order of all writes in which each write comes after
-    /// its own session's earlier reads and writes. Sessions can order concurrent writes differently. Written values
-    /// must be unique per object.
+    /// The order is inferred. Each session's reads must follow some order of all writes in which each write
+    /// comes after its own session's earlier reads and writes. Sessions can order concurrent writes
+    /// differently. Written values must be unique per object.
     Sessions,
 }
 
@@ -60,24 +60,24 @@ pub enum VersionOrder {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum SessionError {
-    /// These operations write the same value to one object, or write the initial value [`Value::Nil`]. Reads cannot be
-    /// matched to writes.
+    /// These operations write the same value to one object, or write the initial value [`Value::Nil`]. Reads
+    /// cannot be matched to writes.
     NotDifferentiated(usize, usize),
 }
 
 /// Checks the session guarantees. Returns the violations, ordered by their last operation.
 ///
-/// Each operation is compared with its session's last read and write of the same object. A session that reads a write
-/// must also see, on other objects, what the writer had read or written before it. Only that one hop is followed; use
-/// [`causal`](super::causal::causal) for longer chains. Failed and unknown operations, and calls other than
-/// [`Call::Read`] and [`Call::Write`], are ignored.
+/// Each operation is compared with its session's last read and write of the same object. A session that reads
+/// a write must also see, on other objects, what the writer had read or written before it. Only that one hop
+/// is followed; use [`causal`](super::causal::causal) for longer chains. Failed and unknown operations, and
+/// calls other than [`Call::Read`] and [`Call::Write`], are ignored.
 ///
-/// At most one violation is reported per operation and guarantee. If several reads of a session miss the same write of
-/// another, only the first is reported.
+/// At most one violation is reported per operation and guarantee. If several reads of a session miss the same
+/// write of another, only the first is reported.
 ///
-/// With [`VersionOrder::Sessions`], reading an unwritten value is also a violation. An unknown write counts if it was
-/// read, and follows its session's earlier operations. Objects that other calls may have changed are skipped. At most
-/// 64 write-order violations are reported.
+/// With [`VersionOrder::Sessions`], reading an unwritten value is also a violation. An unknown write counts
+/// if it was read, and follows its session's earlier operations. Objects that other calls may have changed
+/// are skipped. At most 64 write-order violations are reported.
 ///
 /// ```
 /// use quorate_check::session::{Guarantee, SessionError, VersionOrder, sessions};
@@ -95,9 +95,9 @@ pub enum SessionError {
 ///
 /// # Cost
 ///
-/// For n operations, this takes about O(n · log n) time and O(n) memory, however many sessions there are. Each read adds
-/// work for the writers that its session saw since it last read that object, and for the writes that a stale read
-/// skips.
+/// For n operations, this takes about O(n · log n) time and O(n) memory, however many sessions there are.
+/// Each read adds work for the writers that its session saw since it last read that object, and for the
+/// writes that a stale read skips.
 ///
 /// # Errors
 ///
@@ -125,8 +125,8 @@ struct Step<'a> {
     time: usize,
     object: usize,
     is_write: bool,
-    /// Whether the operation returned. An unknown write may take effect after its session's later operations, so it
-    /// does not constrain them.
+    /// Whether the operation returned. An unknown write may take effect after its session's later operations,
+    /// so it does not constrain them.
     is_known: bool,
     value: &'a Value,
 }

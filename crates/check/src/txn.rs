@@ -1,12 +1,13 @@
 //! Transaction isolation checking, from read uncommitted to strict serializability.
 //!
-//! [`check`] decides an isolation level for the workloads of Elle (Kingsbury and Alvaro, "Elle: Inferring Isolation
-//! Anomalies from Experimental Observations", VLDB 2020), and says whether a pass is a proof.
+//! [`check`] decides an isolation level for the workloads of Elle (Kingsbury and Alvaro, "Elle: Inferring
+//! Isolation Anomalies from Experimental Observations", VLDB 2020), and says whether a pass is a proof.
 //!
-//! Its parts are public too. [`list_append`] and [`rw_register`] infer dependencies from reads of unique values and
-//! report cycles as Adya's anomalies ("Weak Consistency", PhD thesis, MIT 1999, sections 4 and 5). Their cost is linear
-//! in operations and dependencies, but an empty report is not a proof: see [`Report::proves`]. [`serial()`] decides
-//! serializability exactly, even with repeated values, but can exhaust its budget.
+//! Its parts are public too. [`list_append`] and [`rw_register`] infer dependencies from reads of unique
+//! values and report cycles as Adya's anomalies ("Weak Consistency", PhD thesis, MIT 1999, sections 4 and 5).
+//! Their cost is linear in operations and dependencies, but an empty report is not a proof: see
+//! [`Report::proves`]. [`serial()`] decides serializability exactly, even with repeated values, but can
+//! exhaust its budget.
 //!
 //! ```
 //! use quorate_check::txn::{Access, Finding, Isolation, Status, Transaction, Workload, check};
@@ -70,8 +71,8 @@ pub enum Status {
     },
     /// The transaction did not and will not take effect.
     Aborted,
-    /// The outcome is unknown. Its reads are ignored, and it counts as committed if another transaction read its
-    /// writes.
+    /// The outcome is unknown. Its reads are ignored, and it counts as committed if another transaction read
+    /// its writes.
     Unknown,
 }
 
@@ -116,14 +117,14 @@ pub enum Workload {
 pub struct Anomaly {
     /// The kind of anomaly.
     pub kind: AnomalyKind,
-    /// The indices of the transactions involved, in cycle order if they form one. For [`AnomalyKind::NoOrder`]
-    /// from [`serial()`], the last is the one that cannot be ordered.
+    /// The indices of the transactions involved, in cycle order if they form one. For
+    /// [`AnomalyKind::NoOrder`] from [`serial()`], the last is the one that cannot be ordered.
     pub transactions: Vec<usize>,
-    /// The dependency from each transaction to the next, and from the last to the first. Empty unless the anomaly is a
-    /// cycle.
+    /// The dependency from each transaction to the next, and from the last to the first. Empty unless the
+    /// anomaly is a cycle.
     pub edges: Vec<Edge>,
-    /// For each [`Edge::WriteWrite`] on a list, the transaction whose read shows the order, with a description such as
-    /// `read 1 before 2 in x`.
+    /// For each [`Edge::WriteWrite`] on a list, the transaction whose read shows the order, with a
+    /// description such as `read 1 before 2 in x`.
     pub proofs: Vec<(usize, String)>,
     /// A one-line description.
     pub detail: String,
@@ -134,11 +135,11 @@ pub struct Anomaly {
 pub struct Report {
     /// The anomalies, most severe first. The number of each kind is capped.
     pub anomalies: Vec<Anomaly>,
-    /// Whether cycle classification finished. If false, a G-nonadjacent may hide a G-single. Both violate the same
-    /// levels.
+    /// Whether cycle classification finished. If false, a G-nonadjacent may hide a G-single. Both violate the
+    /// same levels.
     pub complete: bool,
-    /// Keys to which a value was written or appended more than once. Their reads are ambiguous, so only anomalies that
-    /// hold either way are reported. [`serial()`] handles such keys.
+    /// Keys to which a value was written or appended more than once. Their reads are ambiguous, so only
+    /// anomalies that hold either way are reported. [`serial()`] handles such keys.
     pub repeated: Vec<Value>,
     /// The weakest level that an undetectable anomaly could violate, if any.
     pub hidden: Option<Isolation>,
@@ -189,8 +190,8 @@ pub enum AnomalyKind {
     /// G-single, read skew: a cycle with exactly one anti-dependency.
     #[doc(alias = "read skew")]
     GSingle,
-    /// G-nonadjacent, such as long fork: a cycle with no consecutive anti-dependencies (Cerone and Gotsman, "Analysing
-    /// Snapshot Isolation", J. ACM 2018, theorem 10).
+    /// G-nonadjacent, such as long fork: a cycle with no consecutive anti-dependencies (Cerone and Gotsman,
+    /// "Analysing Snapshot Isolation", J. ACM 2018, theorem 10).
     #[doc(alias = "long fork")]
     GNonAdjacent,
     /// G2, such as write skew: any other cycle with anti-dependencies.
@@ -282,16 +283,16 @@ impl Isolation {
 }
 
 impl Report {
-    /// Returns whether an anomaly that `level` forbids was found. The report must have been built with that level's
-    /// [`ordering`](Isolation::ordering).
+    /// Returns whether an anomaly that `level` forbids was found. The report must have been built with that
+    /// level's [`ordering`](Isolation::ordering).
     pub fn refutes(&self, level: Isolation) -> bool {
         self.anomalies.iter().any(|anomaly| level.forbids(anomaly.kind))
     }
 
     /// Returns whether the history satisfies `level`: no forbidden anomaly was found or could be hidden.
     ///
-    /// The report must have been built with that level's [`ordering`](Isolation::ordering). If the level is neither
-    /// proved nor refuted, use [`check`].
+    /// The report must have been built with that level's [`ordering`](Isolation::ordering). If the level is
+    /// neither proved nor refuted, use [`check`].
     pub fn proves(&self, level: Isolation) -> bool {
         !self.refutes(level) && self.hidden.is_none_or(|weakest| level < weakest)
     }

@@ -3,8 +3,8 @@ use std::sync::Arc;
 
 /// A dynamically typed key, argument or response in a history.
 ///
-/// It represents EDN and JSON data, and clones in O(1). Different variants are never equal: the string `"1"` is not the
-/// integer `1`.
+/// It represents EDN and JSON data, and clones in O(1). Different variants are never equal: the string `"1"`
+/// is not the integer `1`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum Value {
     /// No value, as read from an unwritten object or an empty queue.

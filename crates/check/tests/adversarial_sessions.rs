@@ -1,4 +1,5 @@
-//! Compares the session and causal checkers with their definitions, on histories that no realistic store produces.
+//! Compares the session and causal checkers with their definitions, on histories that no realistic store
+//! produces.
 
 use quorate_check::causal::{Causality, causal};
 use quorate_check::session::{Guarantee, VersionOrder, sessions};
@@ -10,8 +11,8 @@ use super::oracle::any_order;
 use super::transactions::cases;
 use super::weaker::{history, r, w};
 
-/// Generates reads of any write, even a later, failed or unknown one, or of an unwritten value. Some values are written
-/// twice.
+/// Generates reads of any write, even a later, failed or unknown one, or of an unwritten value. Some values
+/// are written twice.
 fn adversarial(rng: &mut Rng) -> History {
     let (processes, keys) = (rng.range(2..4), rng.range(1..3));
     let mut calls: Vec<(Value, Call)> = Vec::new();
@@ -69,8 +70,8 @@ fn earlier<'a>(all: &'a [Operation], than: &'a Operation) -> impl Iterator<Item 
         .filter(|one| one.process == than.process && one.invoked < than.invoked && one.output().is_some())
 }
 
-/// The operations whose versions `to` must not precede: its session's earlier operations, and those that preceded
-/// another session's write that it has read.
+/// The operations whose versions `to` must not precede: its session's earlier operations, and those that
+/// preceded another session's write that it has read.
 fn known<'a>(all: &'a [Operation], to: &'a Operation) -> impl Iterator<Item = &'a Operation> {
     let seen = earlier(all, to).filter(|_| !is_write(to)).flat_map(|read| writers(all, read));
     let seen = seen.filter(|write| write.process != to.process);

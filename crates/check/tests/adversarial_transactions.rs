@@ -38,7 +38,8 @@ fn agrees(workload: Workload) {
     assert!(decided.as_flattened().iter().all(|count| count * 20 > cases()), "{decided:?}");
 }
 
-/// Mutates a plausible history: changes outcomes, moves and duplicates accesses, and replaces values at random.
+/// Mutates a plausible history: changes outcomes, moves and duplicates accesses, and replaces values at
+/// random.
 fn adversarial(rng: &mut Rng, workload: Workload) -> Vec<Transaction> {
     let mut all = random(rng, workload == Workload::RwRegister);
     if all.len() > 5 || rng.chance(300_000) {

@@ -1,4 +1,5 @@
-//! Histories of 2,000 operations by up to 50 processes on one object, as a one-minute test records, get a verdict.
+//! Histories of 2,000 operations by up to 50 processes on one object, as a one-minute test records, get a
+//! verdict.
 
 use quorate_check::{
     AppendList, Budget, Call, Counter, History, Kv, Model, Operation, Queue, Reply, Set, Value, Verdict,
@@ -8,7 +9,8 @@ use quorate_core::Rng;
 
 use super::specs::Spec;
 
-/// Simulates closed-loop clients. Each operation is invoked, takes effect and returns at separate random times.
+/// Simulates closed-loop clients. Each operation is invoked, takes effect and returns at separate random
+/// times.
 pub(crate) fn generate(
     spec: Spec,
     (count, processes, timeouts): (usize, usize, u32),
@@ -80,8 +82,9 @@ where
 
 type Calls = fn(&mut Rng, i64) -> Call;
 
-/// Checks histories of 5, 20 and 50 processes. `thirds_min` gives the minimum share, in thirds, of originals that are
-/// proved and of corrupted copies that are refuted. A corruption can be harmless, and a verdict can be unknown.
+/// Checks histories of 5, 20 and 50 processes. `thirds_min` gives the minimum share, in thirds, of originals
+/// that are proved and of corrupted copies that are refuted. A corruption can be harmless, and a verdict can
+/// be unknown.
 fn decides<M>(name: &str, model: &M, spec: Spec, timeouts: u32, calls: Calls, thirds_min: [usize; 2])
 where
     M: Model<Input = Call, Output = Value>,

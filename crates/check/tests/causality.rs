@@ -7,8 +7,8 @@ use quorate_core::Rng;
 
 use super::weaker::{history, r, w};
 
-/// The causal order by its definition: the transitive closure of program order and reads-from. An unknown write follows
-/// its process's earlier operations, but does not precede the later ones.
+/// The causal order by its definition: the transitive closure of program order and reads-from. An unknown
+/// write follows its process's earlier operations, but does not precede the later ones.
 fn causal_order(operations: &[Operation]) -> Option<Vec<u32>> {
     let mut before = vec![0u32; operations.len()];
     for (at, operation) in operations.iter().enumerate() {
@@ -33,8 +33,8 @@ fn causal_order(operations: &[Operation]) -> Option<Vec<u32>> {
     (0..operations.len()).all(|at| before[at] & 1 << at == 0).then_some(before)
 }
 
-/// Whether the operations in `members` have an order that respects `before`, and in which each read in `checked`
-/// returns the last write to its object.
+/// Whether the operations in `members` have an order that respects `before`, and in which each read in
+/// `checked` returns the last write to its object.
 fn has_legal_order(operations: &[Operation], before: &[u32], members: u32, checked: u32) -> bool {
     fn extend(
         operations: &[Operation],
@@ -73,8 +73,8 @@ fn reads_last(operations: &[Operation], order: &[usize], at: usize) -> bool {
     Some(&last.unwrap_or_default()) == operation.output()
 }
 
-/// Definitions 3, 5 and 7 of Bouajjani et al. For differentiated histories, it is enough to test the smallest causal
-/// order.
+/// Definitions 3, 5 and 7 of Bouajjani et al. For differentiated histories, it is enough to test the smallest
+/// causal order.
 pub(crate) fn is_causal(operations: &[Operation], causality: Causality) -> bool {
     let Some(before) = causal_order(operations) else { return false };
     let all = (1u32 << operations.len()) - 1;

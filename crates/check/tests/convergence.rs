@@ -34,7 +34,8 @@ fn replicas_have_converged_exactly_if_no_two_differ() {
     }
 }
 
-/// Whether some order of the acknowledged calls and any of the unknown ones leaves the item in the state `present`.
+/// Whether some order of the acknowledged calls and any of the unknown ones leaves the item in the state
+/// `present`.
 fn may_end(history: &History, item: &Value, present: bool) -> bool {
     let all = history.operations();
     let concerns = |id: &usize| matches!(&all[*id].call, Call::Add(one) | Call::Remove(one) if one == item);

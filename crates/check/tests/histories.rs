@@ -1,5 +1,5 @@
-//! Recorded histories with known verdicts: those in `histories/`, and those in the directory that `QUORATE_HISTORIES`
-//! names.
+//! Recorded histories with known verdicts: those in `histories/`, and those in the directory that
+//! `QUORATE_HISTORIES` names.
 
 use std::fs;
 use std::io::Write;

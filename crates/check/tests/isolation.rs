@@ -54,7 +54,8 @@ fn written(transaction: &Transaction) -> State {
     own
 }
 
-/// Whether the remaining transactions can commit in some order. `states` holds the state after each commit so far.
+/// Whether the remaining transactions can commit in some order. `states` holds the state after each commit so
+/// far.
 fn extend(
     all: &[Transaction],
     registers: bool,
@@ -316,8 +317,8 @@ fn cycles_are_found_among_hundreds_of_writers_after_one_version() {
         all.push(vec![g("x", 0)]);
         let found = kinds(&rw_register(&history(&all), Ordering::Free));
         assert!(found.contains(&AnomalyKind::GSingle), "{writers} writers: {found:?}");
-        // A long fork in the same component must not hide the G-single. One side of the fork reads from the last
-        // writer, and the reader reads from that side.
+        // A long fork in the same component must not hide the G-single. One side of the fork reads from the
+        // last writer, and the reader reads from that side.
         let fork = [
             vec![g("y", 1), g("p", 1), g("q", 0), w("z", 1)],
             vec![g("p", 0), g("q", 1)],
@@ -339,8 +340,8 @@ fn cycles_are_found_among_hundreds_of_writers_after_one_version() {
 
 #[test]
 fn a_cycle_passes_each_transaction_once() {
-    // The first two transactions read from each other. The cycle through the first, third and fourth has adjacent
-    // anti-dependencies, unless it detours through the second.
+    // The first two transactions read from each other. The cycle through the first, third and fourth has
+    // adjacent anti-dependencies, unless it detours through the second.
     let all = [
         vec![w("m", 1), g("n", 1), w("k", 1), g("l", 0)],
         vec![g("m", 1), w("n", 1)],

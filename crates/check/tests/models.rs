@@ -140,8 +140,8 @@ fn check_witness(spec: Spec, operations: &[Operation], key: &Value, order: &[usi
     }
 }
 
-/// Checks that the counterexample is invalid, that it is valid without the blamed response, and that the omitted
-/// operations cannot make it valid.
+/// Checks that the counterexample is invalid, that it is valid without the blamed response, and that the
+/// omitted operations cannot make it valid.
 fn check_counterexample<M>(
     model: &M,
     spec: Spec,
@@ -240,8 +240,8 @@ fn append_lists_agree_with_the_oracle() {
 
 #[test]
 fn a_write_of_the_value_already_held_is_not_a_read() {
-    // The state is 1, and writes of 1 and 2 are in flight. Then 2 is read, and then 1. The write of 1 must come last,
-    // so a checker that linearizes it at once, because it changes nothing yet, finds no order.
+    // The state is 1, and writes of 1 and 2 are in flight. Then 2 is read, and then 1. The write of 1 must
+    // come last, so a checker that linearizes it at once, because it changes nothing yet, finds no order.
     let mut history = History::new();
     let first = history.invoke(0, Value::Nil, Call::Write(1.into()));
     history.returned(first, Value::Nil);

@@ -11,8 +11,8 @@ pub(crate) struct Shape {
     pub(crate) objects: u64,
 }
 
-/// Generates up to eight operations. It starts from a valid history, then replaces some responses, makes some outcomes
-/// unknown or failed, and varies the times.
+/// Generates up to eight operations. It starts from a valid history, then replaces some responses, makes some
+/// outcomes unknown or failed, and varies the times.
 pub(crate) fn history<M>(model: &M, shape: &Shape, rng: &mut Rng) -> History
 where
     M: Model<Input = Call, Output = Value>,

@@ -63,7 +63,8 @@ fn explain<M: Model<Input = Call, Output = Value>>(model: M, history: &History) 
     (counterexample, counted.1.get())
 }
 
-/// Overlapping operations on a queue, a set or a list, into which `put` puts items. The last response lacks an item.
+/// Overlapping operations on a queue, a set or a list, into which `put` puts items. The last response lacks
+/// an item.
 fn lossy(count: usize, put: fn(Value) -> Call) -> History {
     let is_queue = matches!(put(Value::Nil), Call::Enqueue(_));
     let (mut rng, mut history, mut items) = (Rng::from_seed(1), History::new(), VecDeque::new());

@@ -1,7 +1,7 @@
 use quorate_check::{Call, Value};
 
-/// Simple reference specifications of the objects, each with a list of values as its state. They share no code with the
-/// models, so that a bug in a model cannot also be in its oracle.
+/// Simple reference specifications of the objects, each with a list of values as its state. They share no
+/// code with the models, so that a bug in a model cannot also be in its oracle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Spec {
     Register,

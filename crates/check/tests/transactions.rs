@@ -202,8 +202,8 @@ fn has_order(transactions: &[Transaction], registers: bool, real_time: bool) -> 
     extend(transactions, registers, real_time, 0, &[Vec::new(), Vec::new()])
 }
 
-/// Generates up to six transactions on two objects. Each read returns the current state of a serial run, or a slightly
-/// stale one.
+/// Generates up to six transactions on two objects. Each read returns the current state of a serial run, or a
+/// slightly stale one.
 pub(crate) fn random(rng: &mut Rng, registers: bool) -> Vec<Transaction> {
     let mut states: [Vec<i64>; 2] = [Vec::new(), Vec::new()];
     let mut aborted_writes: [Vec<i64>; 2] = [Vec::new(), Vec::new()];

@@ -79,7 +79,8 @@ fn each_bad_pattern_is_named() {
     assert_eq!(bad(&missed, Causality::Weak), Some(BadPatternKind::WriteCOInitRead));
     let old = history(&[&[w("x", 1), w("x", 2), w("y", 1)], &[r("y", 1), r("x", 1)]]);
     assert_eq!(bad(&old, Causality::Weak), Some(BadPatternKind::WriteCORead));
-    // Two readers see two writes in opposite orders. Causal memory allows that, because each process has its own order.
+    // Two readers see two writes in opposite orders. Causal memory allows that, because each process has its
+    // own order.
     let split = history(&[&[w("x", 1)], &[w("x", 2)], &[r("x", 1), r("x", 2)], &[r("x", 2), r("x", 1)]]);
     assert_eq!(bad(&split, Causality::Weak), None);
     assert_eq!(bad(&split, Causality::Convergent), Some(BadPatternKind::CyclicCF));

@@ -1,5 +1,5 @@
-//! Histories that must get a verdict although they are long, highly concurrent, full of timeouts, or wrong in one
-//! place.
+//! Histories that must get a verdict although they are long, highly concurrent, full of timeouts, or wrong in
+//! one place.
 
 use quorate_check::{
     AppendList, Budget, Call, Counter, History, Kv, Model, Operation, Queue, Register, Reply, Set, Value,
@@ -10,7 +10,8 @@ use quorate_core::Rng;
 use super::oracle::{Order, has_order_from};
 use super::specs::Spec;
 
-/// Generates operations that take effect 1,000 ticks apart and extend up to `width` to either side. Some never return.
+/// Generates operations that take effect 1,000 ticks apart and extend up to `width` to either side. Some
+/// never return.
 fn generate(
     spec: Spec,
     (count, width, lost): (usize, u64, u32),
@@ -219,8 +220,8 @@ fn a_counterexample_of_a_long_history_starts_at_a_quiescent_point() {
     let mut seen = 0;
     for seed in 0..300 {
         let mut rng = Rng::from_seed(seed);
-        // A hundred writes in concurrent pairs, so that the last pair leaves two possible values. A few concurrent
-        // operations follow. In some runs, one write never returns and can take effect last.
+        // A hundred writes in concurrent pairs, so that the last pair leaves two possible values. A few
+        // concurrent operations follow. In some runs, one write never returns and can take effect last.
         let mut operations = Vec::new();
         let lost = (seed % 3 == 0).then(|| Operation {
             process: 20,

@@ -1,4 +1,5 @@
-//! Checking and minimizing a long faulty history takes near-linear work, and gives a small, real counterexample.
+//! Checking and minimizing a long faulty history takes near-linear work, and gives a small, real
+//! counterexample.
 
 use std::cell::Cell;
 
@@ -159,8 +160,8 @@ fn scales<M: Model<Input = Call, Output = Value>>(model: &M, object: Object, fau
             );
             let shown = counterexample.lines(|id| id.to_string()).len();
             match object {
-                // A count depends on all increments, and the state of a lock on all its operations since a quiescent
-                // point.
+                // A count depends on all increments, and the state of a lock on all its operations since a
+                // quiescent point.
                 Object::Counter => assert!(shown <= 12, "{faulty:?}: {shown} lines"),
                 Object::Lock => {
                     assert!(counterexample.operations.len() <= 64, "{faulty:?}: {counterexample:?}")

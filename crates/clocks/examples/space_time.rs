@@ -1,5 +1,5 @@
-//! Draws the space-time diagram of the guide: a small execution, run on the crate's clocks, each event with its
-//! Lamport time and its vector.
+//! Draws the space-time diagram of the guide: a small execution, run on the crate's clocks, each event with
+//! its Lamport time and its vector.
 //!
 //! ```sh
 //! cargo run -p quorate-clocks --example space_time

@@ -83,17 +83,17 @@ impl fmt::Debug for Interval {
     serde(default, deny_unknown_fields)
 )]
 pub struct BoundedConfig {
-    /// The source's maximum offset from the true time right after synchronisation, in either direction. At most one
-    /// day. If it is too small, intervals can miss the true time.
+    /// The source's maximum offset from the true time right after synchronisation, in either direction. At
+    /// most one day. If it is too small, intervals can miss the true time.
     ///
-    /// Use the time daemon's figure (`chronyc tracking`: root dispersion plus half the root delay), or 10 ms with plain
-    /// NTP. For a [`CachedSource`](crate::CachedSource), add the longest time between refreshes.
+    /// Use the time daemon's figure (`chronyc tracking`: root dispersion plus half the root delay), or 10 ms
+    /// with plain NTP. For a [`CachedSource`](crate::CachedSource), add the longest time between refreshes.
     pub error: Duration,
-    /// The source's maximum drift rate in parts per million, from 0 to 100,000. Quartz oscillators need 50 to 200.
-    /// Spanner assumes 200.
+    /// The source's maximum drift rate in parts per million, from 0 to 100,000. Quartz oscillators need 50
+    /// to 200. Spanner assumes 200.
     pub drift_ppm: u32,
-    /// The limit on the total sleep of one [`BoundedClock::commit_wait`]. Above zero and at most one day. Use a
-    /// multiple of the error and of the timer resolution: a longer wait indicates a wrong timestamp.
+    /// The limit on the total sleep of one [`BoundedClock::commit_wait`]. Above zero and at most one day. Use
+    /// a multiple of the error and of the timer resolution: a longer wait indicates a wrong timestamp.
     pub wait_max: Duration,
 }
 
@@ -115,8 +115,8 @@ impl BoundedConfig {
 
 /// A TrueTime-style clock that returns an uncertainty interval and supports commit wait.
 ///
-/// The interval contains the true time as long as the configured error and drift hold. It widens at the drift rate
-/// until the next call to [`synchronized`](Self::synchronized). Threads share the clock without a lock.
+/// The interval contains the true time as long as the configured error and drift hold. It widens at the drift
+/// rate until the next call to [`synchronized`](Self::synchronized). Threads share the clock without a lock.
 ///
 /// ```
 /// use core::time::Duration;
@@ -134,20 +134,20 @@ impl BoundedConfig {
 ///
 /// # Clock steps
 ///
-/// The interval is centred on the raw [`TimeSource::reading`], so it follows a source that is corrected backwards. Its
-/// lower bound normally does not decrease. If the source exceeded its stated error, an earlier lower bound can be too
-/// late. The clock discards that bound if it is past the end of the current interval. Otherwise the bound stays, at
-/// most one error ahead of the reading, until the source catches up.
+/// The interval is centred on the raw [`TimeSource::reading`], so it follows a source that is corrected
+/// backwards. Its lower bound normally does not decrease. If the source exceeded its stated error, an earlier
+/// lower bound can be too late. The clock discards that bound if it is past the end of the current interval.
+/// Otherwise the bound stays, at most one error ahead of the reading, until the source catches up.
 #[doc(alias("TrueTime", "clock uncertainty"))]
 #[derive(Debug)]
 pub struct BoundedClock<S> {
-    // The error grows linearly with the source's time. This is its value at time zero, in nanoseconds, as an `i64`. A
-    // single number can be replaced atomically.
+    // The error grows linearly with the source's time. This is its value at time zero, in nanoseconds, as an
+    // `i64`. A single number can be replaced atomically.
     origin: PaddedAtomic,
     // The highest lower bound returned so far.
     earliest: PaddedAtomic,
-    // Low bits: the last stated error in nanoseconds, which is the minimum error. High bits: a generation counter that
-    // distinguishes equal errors.
+    // Low bits: the last stated error in nanoseconds, which is the minimum error. High bits: a generation
+    // counter that distinguishes equal errors.
     stated: AtomicU64,
     drift_ppm: u64,
     wait_max: Duration,
@@ -200,17 +200,17 @@ impl<S: TimeSource> BoundedClock<S> {
 
     /// Waits until `time` has definitely passed (Spanner's commit wait).
     ///
-    /// Use `now().latest()` as a transaction's timestamp and reply only after this wait. Its timestamp then exceeds
-    /// that of each transaction acknowledged before it began, on any node (external consistency).
+    /// Use `now().latest()` as a transaction's timestamp and reply only after this wait. Its timestamp then
+    /// exceeds that of each transaction acknowledged before it began, on any node (external consistency).
     ///
     /// `sleep` is the runtime's sleep function, such as `tokio::time::sleep`.
     ///
     /// # Errors
     ///
-    /// - [`Error::WaitTooLong`] if the remaining wait exceeds [`BoundedConfig::wait_max`]. This can also happen
-    ///   mid-wait, if the source steps back or its error grows.
-    /// - [`Error::Stalled`] if the call has slept for `wait_max` and `time` has still not passed. Each sleep lasts at
-    ///   least an eighth of the total so far, so a stopped source is detected within 300 sleeps.
+    /// - [`Error::WaitTooLong`] if the remaining wait exceeds [`BoundedConfig::wait_max`]. This can also
+    ///   happen mid-wait, if the source steps back or its error grows.
+    /// - [`Error::Stalled`] if the call has slept for `wait_max` and `time` has still not passed. Each sleep
+    ///   lasts at least an eighth of the total so far, so a stopped source is detected within 300 sleeps.
     ///
     /// # Cancel safety
     ///
@@ -236,15 +236,15 @@ impl<S: TimeSource> BoundedClock<S> {
         Ok(())
     }
 
-    /// Records that the source has just been synchronised to within `error` (capped at one day). Call it after each
-    /// forward or backward step of the source. Until then, intervals use the previous error.
+    /// Records that the source has just been synchronised to within `error` (capped at one day). Call it
+    /// after each forward or backward step of the source. Until then, intervals use the previous error.
     ///
-    /// Refresh a [`CachedSource`](crate::CachedSource) first. Its stale reading, combined with the new error, can give
-    /// an interval that misses the true time.
+    /// Refresh a [`CachedSource`](crate::CachedSource) first. Its stale reading, combined with the new error,
+    /// can give an interval that misses the true time.
     pub fn synchronized(&self, error: Duration) {
         let error = error.min(ERROR_MAX).as_nanos() as i64;
-        // A thread that sees this store also sees the source's step. One that sees the new origin sees this store.
-        // Setting the error's bits and adding one clears them, and increments the generation.
+        // A thread that sees this store also sees the source's step. One that sees the new origin sees this
+        // store. Setting the error's bits and adding one clears them, and increments the generation.
         let next = |stated: u64| Some((stated | ERROR_BITS).wrapping_add(1) | error as u64);
         _ = self.stated.fetch_update(Ordering::Release, Ordering::Relaxed, next);
         let origin = error.saturating_sub_unsigned(self.drift_at(self.source.reading()));
@@ -279,15 +279,15 @@ impl<S: TimeSource> BoundedClock<S> {
         self.now().latest < time
     }
 
-    /// Returns how long until `time` has definitely passed, or `None` if it already has. Assumes that the source runs
-    /// at the true rate and is not synchronised during the wait.
+    /// Returns how long until `time` has definitely passed, or `None` if it already has. Assumes that the
+    /// source runs at the true rate and is not synchronised during the wait.
     pub fn until_after(&self, time: Time) -> Option<Duration> {
         let Sample { interval, reading, error_nanos } = self.sample();
         if interval.earliest > time {
             return None;
         }
-        // The reading must exceed `time` by more than the error, because a retained lower bound does not advance. The
-        // error also grows during the wait, by `drift / (1 - drift)` per source second.
+        // The reading must exceed `time` by more than the error, because a retained lower bound does not
+        // advance. The error also grows during the wait, by `drift / (1 - drift)` per source second.
         let target = time + Duration::from_nanos(error_nanos);
         let wait = target.since(reading).saturating_add(Duration::from_nanos(1));
         let drift = wait.as_nanos().saturating_mul(u128::from(self.drift_ppm))
@@ -295,8 +295,8 @@ impl<S: TimeSource> BoundedClock<S> {
         Some(wait.saturating_add(Duration::from_nanos(u64::try_from(drift + 1).unwrap_or(u64::MAX))))
     }
 
-    /// Returns a consistent reading and error in nanoseconds. A reading from before a step, paired with the error from
-    /// after it, could miss the true time, so this retries after a concurrent synchronisation.
+    /// Returns a consistent reading and error in nanoseconds. A reading from before a step, paired with the
+    /// error from after it, could miss the true time, so this retries after a concurrent synchronisation.
     fn read(&self) -> (Time, u64) {
         let mut stated = self.stated.load(Ordering::Acquire);
         loop {
@@ -314,8 +314,8 @@ impl<S: TimeSource> BoundedClock<S> {
         }
     }
 
-    /// The maximum drift between time zero and `time`, in nanoseconds, rounded down. Divides by `1 - drift`, which is
-    /// what a slow source counts per true second.
+    /// The maximum drift between time zero and `time`, in nanoseconds, rounded down. Divides by `1 - drift`,
+    /// which is what a slow source counts per true second.
     fn drift_at(&self, time: Time) -> u64 {
         let nanos = time.as_nanos();
         let slowest = MILLION - self.drift_ppm;

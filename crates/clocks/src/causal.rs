@@ -1,6 +1,7 @@
 //! Causal broadcast (Birman, Schiper and Stephenson 1991, "Lightweight Causal and Atomic Group Multicast").
 
-// Rustdoc lists the methods of `CausalBuffer` in the order of these modules. The blank lines keep rustfmt from sorting them.
+// Rustdoc lists the methods of `CausalBuffer` in the order of these modules. The blank lines keep rustfmt
+// from sorting them.
 mod buffer;
 mod missing;
 mod retire;

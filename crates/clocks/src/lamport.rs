@@ -12,8 +12,8 @@ use crate::wire::{Reader, parse_pair};
 
 /// A Lamport timestamp: a logical time and a node ID, in 16 bytes.
 ///
-/// Timestamps are totally ordered by time, then by node. If one event happened before another, it has the smaller
-/// timestamp. The converse does not hold; see the [`guide`](crate::guide).
+/// Timestamps are totally ordered by time, then by node. If one event happened before another, it has the
+/// smaller timestamp. The converse does not hold; see the [`guide`](crate::guide).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct LamportStamp {
     /// The logical time; a node's first event has 1.
@@ -130,7 +130,8 @@ impl LamportClock {
     ///
     /// # Errors
     ///
-    /// [`Error::StepTooFar`] if `received` is more than [`step_max`](Self::step_max) ahead, or [`Error::Exhausted`].
+    /// [`Error::StepTooFar`] if `received` is more than [`step_max`](Self::step_max) ahead, or
+    /// [`Error::Exhausted`].
     pub fn receive(&mut self, received: LamportStamp) -> Result<LamportStamp, Error> {
         self.time = step(self.time, received.time, self.step_max)?;
         Ok(LamportStamp { time: self.time, node: self.node })
@@ -141,8 +142,8 @@ impl LamportClock {
         Self { node, time, step_max: Self::STEP_MAX }
     }
 
-    /// Sets how far ahead of the clock a received timestamp may be. A small limit stops a faulty peer from exhausting
-    /// the counter. A large one lets a new node join a long-running cluster.
+    /// Sets how far ahead of the clock a received timestamp may be. A small limit stops a faulty peer from
+    /// exhausting the counter. A large one lets a new node join a long-running cluster.
     #[must_use]
     pub const fn step_max(mut self, steps: u64) -> Self {
         self.step_max = steps;
@@ -179,8 +180,8 @@ impl LamportClock {
 
 /// A lock-free Lamport clock that threads can share.
 ///
-/// Each call returns a distinct timestamp. A thread that has seen another thread's timestamp gets greater ones. Convert
-/// to and from [`LamportClock`] to store or send the clock.
+/// Each call returns a distinct timestamp. A thread that has seen another thread's timestamp gets greater
+/// ones. Convert to and from [`LamportClock`] to store or send the clock.
 ///
 /// ```
 /// use quorate_clocks::lamport::SharedLamportClock;
@@ -219,7 +220,8 @@ impl SharedLamportClock {
     ///
     /// # Errors
     ///
-    /// [`Error::StepTooFar`] if `received` is more than [`step_max`](Self::step_max) ahead, or [`Error::Exhausted`].
+    /// [`Error::StepTooFar`] if `received` is more than [`step_max`](Self::step_max) ahead, or
+    /// [`Error::Exhausted`].
     pub fn receive(&self, received: LamportStamp) -> Result<LamportStamp, Error> {
         self.advance(|time| step(time, received.time, self.step_max))
     }
@@ -241,7 +243,8 @@ impl SharedLamportClock {
         self.time.load(Ordering::Relaxed)
     }
 
-    // Relaxed is enough: all threads see one modification order of an atomic, and a stamp guards no other memory.
+    // Relaxed is enough: all threads see one modification order of an atomic, and a stamp guards no other
+    // memory.
     fn advance(&self, next: impl Fn(u64) -> Result<u64, Error>) -> Result<LamportStamp, Error> {
         let mut time = self.time.load(Ordering::Relaxed);
         loop {

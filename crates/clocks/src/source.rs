@@ -47,9 +47,9 @@ impl TimeSource for MonotonicSource {
 
 /// A coarse clock that caches another source, so that a read costs one atomic load.
 ///
-/// Call [`refresh`](Self::refresh) from an existing loop, or spawn [`keep_fresh`](Self::keep_fresh). The value lags by
-/// up to the refresh interval. That lag reduces the skew that a hybrid clock tolerates, and once it reaches `drift_max`
-/// the clock rejects healthy peers. For a bounded clock, add the lag to
+/// Call [`refresh`](Self::refresh) from an existing loop, or spawn [`keep_fresh`](Self::keep_fresh). The
+/// value lags by up to the refresh interval. That lag reduces the skew that a hybrid clock tolerates, and
+/// once it reaches `drift_max` the clock rejects healthy peers. For a bounded clock, add the lag to
 /// [`BoundedConfig::error`](crate::BoundedConfig::error).
 ///
 /// [`TimeSource::reading`] follows backward steps at the next refresh, so it recovers from a corrected jump.
@@ -142,7 +142,8 @@ impl ManualSource {
         Self { reading: PaddedAtomic::new(start.as_nanos()), latest: PaddedAtomic::new(start.as_nanos()) }
     }
 
-    /// Sets the reading. After a backward step, [`TimeSource::now`] holds its value until the reading catches up.
+    /// Sets the reading. After a backward step, [`TimeSource::now`] holds its value until the reading catches
+    /// up.
     pub fn set(&self, reading: Time) {
         self.reading.store(reading.as_nanos(), Ordering::Relaxed);
         raise_latest(&self.latest, reading);

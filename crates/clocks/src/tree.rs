@@ -1,5 +1,5 @@
-//! Interval tree clocks (Almeida, Baquero and Fonte 2008, "Interval Tree Clocks: A Logical Clock for Dynamic Systems").
-//! Trees are flat arrays in preorder, so a subtree is a slice and nodes need no allocation.
+//! Interval tree clocks (Almeida, Baquero and Fonte 2008, "Interval Tree Clocks: A Logical Clock for Dynamic
+//! Systems"). Trees are flat arrays in preorder, so a subtree is a slice and nodes need no allocation.
 
 mod bits;
 mod clock;

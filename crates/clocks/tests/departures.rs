@@ -49,8 +49,8 @@ fn a_departed_actor_is_dropped_once_all_agree_on_its_count() {
     assert_eq!(retired.settle([a.delivered(), b.delivered()]), Ok(1));
     assert_eq!((a.compact(&retired), b.compact(&retired)), (Ok(1), Ok(1)));
     assert!(a.delivered().get(gone) == 0 && a.retired().contains(gone) && a.delivered().len() == 1);
-    // A dependency on the dropped actor counts as met, its own messages are not delivered again, and a vector that has
-    // it as active is too old.
+    // A dependency on the dropped actor counts as met, its own messages are not delivered again, and a vector
+    // that has it as active is too old.
     assert_eq!(b.receive(late).expect("room"), Received::Ready);
     assert_eq!(polled(&mut b), [7]);
     let refused = b.receive(last[1].clone()).expect_err("dropped").error;

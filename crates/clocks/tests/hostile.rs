@@ -277,8 +277,8 @@ fn write_history(bits: &mut String, leaves: usize, events: usize) {
     }
 }
 
-/// A clock with these identity bits, whose history is empty in the left half and has this many leaves in the right. `n`
-/// leaves take `2n - 1` nodes.
+/// A clock with these identity bits, whose history is empty in the left half and has this many leaves in the
+/// right. `n` leaves take `2n - 1` nodes.
 fn crowd(identity: &str, leaves: usize) -> Result<IntervalTreeClock, Error> {
     let mut bits = identity.to_owned() + "10" + "00";
     write_history(&mut bits, leaves, 1);

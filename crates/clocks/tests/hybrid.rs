@@ -216,8 +216,8 @@ fn restarts_do_not_accumulate_a_lead_over_the_wall_clock() {
         let pause = if rng.chance(900_000) { rng.range(4..50) } else { rng.range(4..20_000) };
         source.advance(Duration::from_millis(pause));
     }
-    // After waiting out the lead, the node is accepted by the strictest peer and can issue stamps for the requested
-    // time.
+    // After waiting out the lead, the node is accepted by the strictest peer and can issue stamps for the
+    // requested time.
     let clock = HybridClock::durable(&source, config(), persisted);
     source.advance(clock.lead() + Duration::from_millis(1));
     assert_eq!(clock.lead(), Duration::ZERO);

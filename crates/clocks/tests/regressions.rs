@@ -70,7 +70,8 @@ fn more_stamps_than_a_millisecond_holds_are_no_error() {
     assert_eq!(clock.last(), stamp(START + 1, 0));
 }
 
-/// crdts: `{} > {1:0}` and `{1:0} > {}`, by way of serde. vclock: `{a:0} > {}`, and a first increment to zero.
+/// crdts: `{} > {1:0}` and `{1:0} > {}`, by way of serde. vclock: `{a:0} > {}`, and a first increment to
+/// zero.
 #[test]
 fn explicit_zeros_do_not_break_the_order() {
     let (empty, zero) = (VersionVector::new(), vector(&[(1, 0)]));
@@ -105,8 +106,8 @@ fn a_clock_continues_after_a_suspend() {
     assert!(clock.now().is_ok());
 }
 
-/// CockroachDB 74909 and 124065: a jump of the local wall clock stops the node, or is followed permanently. YugabyteDB
-/// 10628: the jump is persisted and cannot be undone.
+/// CockroachDB 74909 and 124065: a jump of the local wall clock stops the node, or is followed permanently.
+/// YugabyteDB 10628: the jump is persisted and cannot be undone.
 #[test]
 fn a_local_wall_clock_jump_is_neither_followed_nor_persisted() {
     let source = at(START);
@@ -196,7 +197,8 @@ fn dropping_retired_actors_makes_no_siblings() {
     assert_eq!(retired.admit(&stale), Err(Error::Retired { actor: gone }));
 }
 
-/// A node was offline between the retirement and its settlement, and has a lower count for the actor than the others.
+/// A node was offline between the retirement and its settlement, and has a lower count for the actor than the
+/// others.
 #[test]
 fn a_vector_from_before_the_settlement_is_refused_though_it_knows_of_the_retirement() {
     let gone = StoreId::new(1);
@@ -317,7 +319,8 @@ fn dropping_retired_actors_of_a_set_brings_no_value_back() {
     assert_eq!(a.values().collect::<Vec<_>>(), [&"new"]);
 }
 
-/// A copy of the set was offline between the retirement and its settlement. Its values are checked by their own dots.
+/// A copy of the set was offline between the retirement and its settlement. Its values are checked by their
+/// own dots.
 #[test]
 fn a_set_from_before_the_settlement_adds_only_new_values() {
     let (gone, stays, away) = (StoreId::new(1), StoreId::new(2), StoreId::new(3));

@@ -5,10 +5,11 @@ use crate::ClusterId;
 use crate::InvalidConfig;
 
 impl ClusterId {
-    /// The ID of the cluster with this name. Give each deployment its own, such as `orders-prod` and `orders-staging`.
+    /// The ID of the cluster with this name. Give each deployment its own, such as `orders-prod` and
+    /// `orders-staging`.
     ///
-    /// Each handshake compares it. Unlike a numeric ID, it is also stored with a node's data, which then does not start
-    /// under another. Case, and white space or quotes around the name, are ignored.
+    /// Each handshake compares it. Unlike a numeric ID, it is also stored with a node's data, which then does
+    /// not start under another. Case, and white space or quotes around the name, are ignored.
     ///
     /// The ID is `6e616d` and 40 bits of the name's FNV-1a hash, so logs show it in place of the name.
     ///

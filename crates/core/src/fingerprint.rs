@@ -1,14 +1,14 @@
 use core::hash::Hasher;
 
-/// A hasher that is stable across runs and versions, for [`Core::fingerprint`](crate::Core::fingerprint) and trace
-/// hashes.
+/// A hasher that is stable across runs and versions, for [`Core::fingerprint`](crate::Core::fingerprint) and
+/// trace hashes.
 ///
-/// It hashes bytes with FNV-1a and 64-bit words with one folded multiplication, then mixes the result. It is not
-/// collision resistant: do not use it for untrusted input or key placement.
+/// It hashes bytes with FNV-1a and 64-bit words with one folded multiplication, then mixes the result. It is
+/// not collision resistant: do not use it for untrusted input or key placement.
 ///
-/// Single integers hash the same on all platforms; `usize` and `isize` are hashed as 64 bits. Slices and arrays of
-/// multi-byte integers do not, because std hashes their raw memory. Hash the elements one by one if big-endian or
-/// 32-bit machines must agree.
+/// Single integers hash the same on all platforms; `usize` and `isize` are hashed as 64 bits. Slices and
+/// arrays of multi-byte integers do not, because std hashes their raw memory. Hash the elements one by one if
+/// big-endian or 32-bit machines must agree.
 ///
 /// ```
 /// use core::hash::{Hash, Hasher};
@@ -51,8 +51,8 @@ impl Hasher for Fingerprint {
         self.write(&number.to_le_bytes());
     }
 
-    // One step per word, because model checking takes millions of fingerprints. Both halves of the product are folded
-    // in: with only the low half, a change in the top bits could be cancelled by the next word.
+    // One step per word, because model checking takes millions of fingerprints. Both halves of the product
+    // are folded in: with only the low half, a change in the top bits could be cancelled by the next word.
     fn write_u64(&mut self, number: u64) {
         let product = u128::from(self.0 ^ number) * u128::from(FOLD);
         self.0 = product as u64 ^ (product >> 64) as u64;

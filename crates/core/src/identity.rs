@@ -62,8 +62,8 @@ identity! {
 identity! {
     /// The operator-assigned ID of a cluster. The network handshake rejects peers with a different ID.
     ///
-    /// Give each deployment, such as staging and production, its own ID. Prefer `ClusterId::from_name`, which also ties
-    /// stored data to its cluster.
+    /// Give each deployment, such as staging and production, its own ID. Prefer `ClusterId::from_name`, which
+    /// also ties stored data to its cluster.
     ///
     /// ```
     /// use quorate_core::ClusterId;
@@ -92,10 +92,11 @@ identity! {
     BootId(u64), radix 16
 }
 identity! {
-    /// The ID of a node's durable state. It is generated at random with that state and lasts until it is wiped.
+    /// The ID of a node's durable state. It is generated at random with that state and lasts until it is
+    /// wiped.
     ///
-    /// Votes, replica acknowledgements and logical-clock actors are bound to it. A restarted node is therefore the same
-    /// voter, and a node with a wiped disk is not.
+    /// Votes, replica acknowledgements and logical-clock actors are bound to it. A restarted node is
+    /// therefore the same voter, and a node with a wiped disk is not.
     ///
     /// ```
     /// use quorate_core::StoreId;
@@ -111,10 +112,11 @@ identity! {
 }
 
 impl NodeId {
-    /// Derives an ID from a name that no other node has, such as the host name. Case and surrounding white space do
-    /// not matter.
+    /// Derives an ID from a name that no other node has, such as the host name. Case and surrounding white
+    /// space do not matter.
     ///
-    /// The ID has 48 bits, and is the same in every release. Two of 1,000 names collide with a chance of 2 in a billion.
+    /// The ID has 48 bits, and is the same in every release. Two of 1,000 names collide with a chance of 2 in
+    /// a billion.
     ///
     /// ```
     /// use quorate_core::NodeId;

@@ -48,8 +48,8 @@ impl Visitor<'_> for IdVisitor<NodeId> {
     }
 }
 
-// Not numbers: random IDs exceed the integers of TOML and JavaScript, and a format that infers types would read the
-// digits `10` as ten.
+// Not numbers: random IDs exceed the integers of TOML and JavaScript, and a format that infers types would
+// read the digits `10` as ten.
 macro_rules! hexadecimal {
     ($($name:ident($int:ty)),*) => {$(
         /// Serializes as the `Display` text in human-readable formats, and as big-endian bytes in others.

@@ -2,8 +2,8 @@ use crate::NodeId;
 
 /// Reports which nodes are suspected of having failed. Failure detectors and health checkers implement it.
 ///
-/// The answer can be wrong in either direction, or stale. Use it to order or skip nodes, not to ensure safety.
-/// Implementations should cost no more than a lookup.
+/// The answer can be wrong in either direction, or stale. Use it to order or skip nodes, not to ensure
+/// safety. Implementations should cost no more than a lookup.
 ///
 /// ```
 /// use quorate_core::{Liveness, NodeId, Trusting};

@@ -3,8 +3,8 @@ use core::fmt;
 /// Whether a failed request took effect.
 ///
 /// Errors of calls, proposals and replicated operations report it through an `outcome()` method. Only
-/// [`Outcome::NotDone`] is safe to retry unconditionally. After [`Outcome::Unknown`], a retry may apply the request
-/// twice unless it is idempotent.
+/// [`Outcome::NotDone`] is safe to retry unconditionally. After [`Outcome::Unknown`], a retry may apply the
+/// request twice unless it is idempotent.
 ///
 /// ```
 /// use quorate_core::Outcome;

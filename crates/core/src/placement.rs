@@ -33,7 +33,8 @@ use crate::NodeId;
 /// 1. Equal placements give a key the same owners in every process.
 /// 2. `owners_into` appends `count` distinct nodes, primary first, or all of them if there are fewer.
 /// 3. `owners(key, k)` is a prefix of `owners(key, k + 1)`.
-/// 4. `owner` returns `None` only if no node can own keys, or if the key's slot in a slot table is unassigned.
+/// 4. `owner` returns `None` only if no node can own keys, or if the key's slot in a slot table is
+///    unassigned.
 #[doc(alias("partitioner", "preference list"))]
 pub trait Placement: Send + Sync {
     /// Returns the key's primary owner, or `None` if no node has a weight above zero.

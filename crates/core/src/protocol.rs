@@ -2,15 +2,16 @@ use crate::Time;
 
 /// A sans-IO state machine: a protocol that takes timestamped inputs and queues outputs for a driver.
 ///
-/// A core uses no clock, socket, file, environment variable or global RNG, and does not spawn or await. The same code
-/// can therefore run on an async runtime and in a deterministic simulation.
+/// A core uses no clock, socket, file, environment variable or global RNG, and does not spawn or await. The
+/// same code can therefore run on an async runtime and in a deterministic simulation.
 ///
 /// The driver must:
 ///
 /// 1. Call [`handle`](Self::handle) for each message, command and completion, with a non-decreasing time.
-/// 2. After one or more inputs, call [`poll`](Self::poll) until it returns `None` and execute the outputs in order.
-/// 3. Deliver the core's timer input by [`deadline`](Self::deadline). An early or late timer input does not affect
-///    safety.
+/// 2. After one or more inputs, call [`poll`](Self::poll) until it returns `None` and execute the outputs in
+///    order.
+/// 3. Deliver the core's timer input by [`deadline`](Self::deadline). An early or late timer input does not
+///    affect safety.
 ///
 /// ```
 /// use core::time::Duration;
@@ -65,6 +66,7 @@ pub trait Core {
     /// Returns when the next timer input is due, or `None` if no timer is needed.
     fn deadline(&self) -> Option<Time>;
 
-    /// Hashes the state, excluding times and the RNG. The model checker uses this to recognize visited states.
+    /// Hashes the state, excluding times and the RNG. The model checker uses this to recognize visited
+    /// states.
     fn fingerprint(&self) -> u64;
 }

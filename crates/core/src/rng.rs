@@ -5,8 +5,8 @@ use crate::internal::splitmix;
 
 /// A seeded pseudorandom number generator: xoshiro256++ 1.0 (Blackman and Vigna, 2018), seeded by splitmix64.
 ///
-/// A seed produces the same sequence across platforms and versions, so simulations can be replayed. A clone produces
-/// the same sequence as the original. It is not cryptographically secure.
+/// A seed produces the same sequence across platforms and versions, so simulations can be replayed. A clone
+/// produces the same sequence as the original. It is not cryptographically secure.
 ///
 /// ```
 /// use quorate_core::Rng;
@@ -56,7 +56,8 @@ impl Rng {
         drawn
     }
 
-    /// Returns a random number in `range`, or its start if it is empty. The bias is at most 2⁻⁶⁴ times its width.
+    /// Returns a random number in `range`, or its start if it is empty. The bias is at most 2⁻⁶⁴ times its
+    /// width.
     pub fn range(&mut self, range: Range<u64>) -> u64 {
         let width = u128::from(range.end.saturating_sub(range.start));
         let scaled = (u128::from(self.next_u64()) * width) >> 64;

@@ -18,7 +18,8 @@ pub use self::ignored::IgnoredFields;
 #[cfg(feature = "alloc")]
 pub use self::vocabulary::{Misfit, Shape, ShapeKind, Vocabulary};
 
-/// Says what happens when a stored value has a field that the program's type lacks, as after a removal or a rename.
+/// Says what happens when a stored value has a field that the program's type lacks, as after a removal or a
+/// rename.
 ///
 /// | For | Use | Such a field |
 /// |---|---|---|
@@ -38,15 +39,16 @@ pub use self::vocabulary::{Misfit, Shape, ShapeKind, Vocabulary};
 /// The guide's page "Changing your types" applies the rule to each kind of change.
 ///
 /// 1. Values are stored with the names of their fields and variants, so you may add and reorder both.
-/// 2. A program refuses a stored value with a field or variant that its type lacks, whatever that field holds. The key-value store's
-///    `update` keeps such a field instead.
+/// 2. A program refuses a stored value with a field or variant that its type lacks, whatever that field
+///    holds. The key-value store's `update` keeps such a field instead.
 /// 3. A program may lose only the fields that it declares as [`removed`](Self::removed).
-/// 4. During a rolling upgrade of a replicated state machine, the older program ignores the fields that a higher
-///    application version has added, so use those fields only once that version is committed.
-/// 5. While its members run different application versions, a Raft cluster applies each command as the oldest program reads it.
-///    It refuses a command that this program cannot decode.
+/// 4. During a rolling upgrade of a replicated state machine, the older program ignores the fields that a
+///    higher application version has added, so use those fields only once that version is committed.
+/// 5. While its members run different application versions, a Raft cluster applies each command as the oldest
+///    program reads it. It refuses a command that this program cannot decode.
 ///
-/// `#[serde(other)]` declares that an enum may lose unknown variants, so do not use it in a value that you write back.
+/// `#[serde(other)]` declares that an enum may lose unknown variants, so do not use it in a value that you
+/// write back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[doc(alias("schema evolution", "unknown fields", "deny_unknown_fields"))]
 pub struct Schema {
@@ -66,8 +68,8 @@ impl Schema {
 
     /// Like [`exact`](Self::exact), but silently drops a field that is zero, `false`, `None` or empty.
     ///
-    /// Superseded by [`exact`](Self::exact). A program that writes such a value back resets the field to its default,
-    /// which may be `true`.
+    /// Superseded by [`exact`](Self::exact). A program that writes such a value back resets the field to its
+    /// default, which may be `true`.
     #[deprecated(since = "TBD", note = "use `Schema::exact`")]
     pub const fn strict() -> Self {
         Self { is_strict: true, is_exact: false, removed: &[] }
@@ -84,11 +86,12 @@ impl Schema {
 
     /// Declares the fields whose data may be lost, by their stored names.
     ///
-    /// `"User.note"` applies in the struct `User`, and in the variants of an enum `User`. `"note"` applies in each struct, so it would also
-    /// hide the rename of another struct's `note`.
+    /// `"User.note"` applies in the struct `User`, and in the variants of an enum `User`. `"note"` applies in
+    /// each struct, so it would also hide the rename of another struct's `note`.
     ///
-    /// The struct's name is the one that serde reports, without a path. Serde reports none for a struct with `flatten` and for the structs
-    /// that it flattens, so their fields need the short form. With `#[serde(tag, content)]`, it reports the variant's name.
+    /// The struct's name is the one that serde reports, without a path. Serde reports none for a struct with
+    /// `flatten` and for the structs that it flattens, so their fields need the short form. With
+    /// `#[serde(tag, content)]`, it reports the variant's name.
     #[must_use]
     pub const fn removed(self, fields: &'static [&'static str]) -> Self {
         Self { removed: fields, ..self }

@@ -3,8 +3,8 @@
 use core::fmt::{self, Alignment, Write};
 use core::num::ParseIntError;
 
-/// Implements `FromStr` and std's radix formats for an ID that wraps an integer. `Display` writes it in `radix`, after
-/// `label`.
+/// Implements `FromStr` and std's radix formats for an ID that wraps an integer. `Display` writes it in
+/// `radix`, after `label`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! numeric_id {
@@ -37,8 +37,8 @@ macro_rules! numeric_id {
     )*};
 }
 
-/// Writes `text` with the formatter's width, fill and alignment (left by default). The precision is ignored, because a
-/// truncated ID or timestamp would name another one.
+/// Writes `text` with the formatter's width, fill and alignment (left by default). The precision is ignored,
+/// because a truncated ID or timestamp would name another one.
 pub fn pad(f: &mut fmt::Formatter<'_>, text: fmt::Arguments<'_>) -> fmt::Result {
     let Some(width) = f.width() else { return f.write_fmt(text) };
     let mut length = Length(0);

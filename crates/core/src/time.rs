@@ -6,8 +6,8 @@ use crate::text::pad;
 
 /// A monotonic instant, in nanoseconds since an arbitrary per-process origin.
 ///
-/// Unlike `std::time::Instant`, it can be built from a number, so a simulated clock can supply it. It spans 584 years.
-/// Arithmetic saturates, so a distant deadline cannot wrap into the past.
+/// Unlike `std::time::Instant`, it can be built from a number, so a simulated clock can supply it. It spans
+/// 584 years. Arithmetic saturates, so a distant deadline cannot wrap into the past.
 ///
 /// Do not compare times from different processes: their origins differ.
 ///

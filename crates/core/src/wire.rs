@@ -21,8 +21,8 @@ use core::marker::PhantomData;
 
 /// Reads fields from the front of a [`Buffer`], and reports failures as a format's own error type `E`.
 ///
-/// Fixed-width integers are little-endian; use [`array`](Self::array) for another order. Bad input gives an error
-/// and does not panic. A read past the end fails with [`Error::Short`].
+/// Fixed-width integers are little-endian; use [`array`](Self::array) for another order. Bad input gives an
+/// error and does not panic. A read past the end fails with [`Error::Short`].
 #[doc(alias("decoder", "cursor", "parser"))]
 pub struct Reader<B, E = Error> {
     unread: B,

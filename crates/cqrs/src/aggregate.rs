@@ -8,8 +8,8 @@ use crate::{BoxError, Schema};
 
 /// An entity whose state is the result of its events, and which decides on new events for a command.
 ///
-/// Each instance has one stream of events and is the unit of consistency. `Default` is the state before the first
-/// event. See the [crate's example](crate).
+/// Each instance has one stream of events and is the unit of consistency. `Default` is the state before the
+/// first event. See the [crate's example](crate).
 #[doc(alias("decider", "entity"))]
 pub trait Aggregate: Default + Send + 'static {
     /// The stored name of this kind of aggregate: 1 to 256 bytes, unique in the store. It must not change.
@@ -35,8 +35,9 @@ pub trait Aggregate: Default + Send + 'static {
 
 /// A type of event, usually an enum. Events are stored as JSON with their schema version.
 ///
-/// Stored events are never rewritten. When their shape changes, raise [`VERSION`](Self::VERSION) and convert the old
-/// shape in [`upcast`](Self::upcast). A new variant or a field with a serde default needs no new version.
+/// Stored events are never rewritten. When their shape changes, raise [`VERSION`](Self::VERSION) and convert
+/// the old shape in [`upcast`](Self::upcast). A new variant or a field with a serde default needs no new
+/// version.
 ///
 /// ```
 /// use quorate_cqrs::{BoxError, Event, Schema};
@@ -57,18 +58,20 @@ pub trait Aggregate: Default + Send + 'static {
 /// }
 /// ```
 pub trait Event: Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// The schema version of new events. Reading an event with a higher version fails, so upgrade readers first.
+    /// The schema version of new events. Reading an event with a higher version fails, so upgrade readers
+    /// first.
     const VERSION: u32 = 1;
 
-    /// What happens to an event that, after any upcast, has fields that this type lacks. [`Schema::exact`] makes reading it fail,
-    /// so upgrade readers before writers add a field. The default is lenient, and logs a warning.
+    /// What happens to an event that, after any upcast, has fields that this type lacks. [`Schema::exact`]
+    /// makes reading it fail, so upgrade readers before writers add a field. The default is lenient, and logs
+    /// a warning.
     const SCHEMA: Schema = Schema::lenient();
 
     /// Converts an event from `version` to `version + 1`. It is called once for each step up to
     /// [`VERSION`](Self::VERSION). By default, the event is unchanged.
     ///
-    /// A `Value` shows an integer beyond 64 bits as a float. If you leave it in place, move it or copy it, it arrives unchanged.
-    /// To compute with it, keep the old field in the event's type.
+    /// A `Value` shows an integer beyond 64 bits as a float. If you leave it in place, move it or copy it, it
+    /// arrives unchanged. To compute with it, keep the old field in the event's type.
     #[doc(alias("upcaster", "migrate"))]
     fn upcast(version: u32, event: Value) -> Result<Value, BoxError> {
         let _ = version;

@@ -1,10 +1,11 @@
 //! Finds the command IDs that are too old to be in an aggregate's snapshot.
 //!
-//! The commits hold every ID, and the index only spares reading them. It has one value for each ID, with the position
-//! of its commit, and a marker: the commit up to which all of those values are stored. Both are checked against the
-//! commits. A marker is written after its values, so writers may race, crash or fail.
+//! The commits hold every ID, and the index only spares reading them. It has one value for each ID, with the
+//! position of its commit, and a marker: the commit up to which all of those values are stored. Both are
+//! checked against the commits. A marker is written after its values, so writers may race, crash or fail.
 //!
-//! A store that can erase has the IDs' digests in its index. An erasure does not change those, so it cannot race with a writer.
+//! A store that can erase has the IDs' digests in its index. An erasure does not change those, so it cannot
+//! race with a writer.
 
 use futures_util::future::try_join_all;
 use sha2::{Digest, Sha256};
@@ -21,8 +22,8 @@ pub(crate) struct CommandIndex<'a> {
 }
 
 impl CommandIndex<'_> {
-    /// Whether a commit up to the stream's `version` has one of `keys`: an ID and, if the store can erase, its digest. The caller has
-    /// searched the last [`RECENT_IDS`].
+    /// Whether a commit up to the stream's `version` has one of `keys`: an ID and, if the store can erase,
+    /// its digest. The caller has searched the last [`RECENT_IDS`].
     pub(crate) async fn contains(&self, keys: &[String], version: u64) -> Result<bool, Error> {
         let is_match = |commit: &Commit| has_key(commit, keys) && commit.version() <= version;
         let (mut position, mut indexed) =
@@ -32,7 +33,8 @@ impl CommandIndex<'_> {
                 return Ok(true);
             }
         }
-        // A commit has at least one event and at most one ID, so the caller has searched all commits after the marker.
+        // A commit has at least one event and at most one ID, so the caller has searched all commits after
+        // the marker.
         if version.saturating_sub(indexed) <= LAG_MAX as u64 {
             return Ok(false);
         }
@@ -72,7 +74,8 @@ impl CommandIndex<'_> {
         let entries =
             commits.iter().filter_map(|commit| Some((self.id_key(commit.command_key()?), commit.position())));
         let entries = Vec::from_iter(entries);
-        // An open transaction may have written the same values. Then one call waits for it, instead of one on each connection.
+        // An open transaction may have written the same values. Then one call waits for it, instead of one on
+        // each connection.
         let mut puts = entries.iter().map(|(key, position)| self.store.put(key, position));
         if let Some(first) = puts.next() {
             first.await?;
@@ -95,7 +98,8 @@ pub(crate) fn has_key(commit: &Commit, keys: &[String]) -> bool {
     keys.iter().any(|key| commit.command_key() == Some(key))
 }
 
-/// What is left of an erased command ID, so that a repeat of the command is still skipped. A digest is its own digest.
+/// What is left of an erased command ID, so that a repeat of the command is still skipped. A digest is its
+/// own digest.
 pub(crate) fn digest(stream: &StreamId, id: &str) -> String {
     if id.starts_with(DIGEST_PREFIX) {
         return id.to_owned();

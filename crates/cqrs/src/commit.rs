@@ -129,8 +129,8 @@ impl Commit {
         Ok((Self { position: 0, body: Arc::new(body) }, decoded))
     }
 
-    /// Encodes events as [`EventStore::append`](crate::EventStore::append) does, for a backend that also appends in other
-    /// ways, such as inside a database transaction. The position is 0.
+    /// Encodes events as [`EventStore::append`](crate::EventStore::append) does, for a backend that also
+    /// appends in other ways, such as inside a database transaction. The position is 0.
     ///
     /// # Errors
     /// [`Error::Invalid`] without events, [`Error::Encode`] or [`Error::TooLarge`].
@@ -151,7 +151,8 @@ impl Commit {
         Self { position: 0, body: Arc::new(body) }.checked_and_timed()
     }
 
-    /// This commit without its events, command ID, metadata and time. Its checkpoint, its versions and a digest of the ID stay.
+    /// This commit without its events, command ID, metadata and time. Its checkpoint, its versions and a
+    /// digest of the ID stay.
     pub(crate) fn erased(&self) -> Self {
         let count = self.version() - self.expected_version();
         let body = Body::erased(self.body.id, self.stream(), self.expected_version(), count);
@@ -165,8 +166,9 @@ impl Commit {
         self.command_id().or(self.body.command_digest.as_deref())
     }
 
-    /// Whether this commit says that its stream's earlier events were [erased](crate::EventStore::erase). A projection must
-    /// then delete what it took from them. The commit has no events, and adds one to the version.
+    /// Whether this commit says that its stream's earlier events were [erased](crate::EventStore::erase). A
+    /// projection must then delete what it took from them. The commit has no events, and adds one to the
+    /// version.
     pub fn is_erasure(&self) -> bool {
         self.body.is_erasure
     }
@@ -175,7 +177,8 @@ impl Commit {
         self.is_erasure() && self.stream().aggregate() == A::NAME
     }
 
-    /// Whether an [erasure](crate::EventStore::erase) has deleted this commit's events, or this commit announces one.
+    /// Whether an [erasure](crate::EventStore::erase) has deleted this commit's events, or this commit
+    /// announces one.
     pub fn is_erased(&self) -> bool {
         self.body.erased.is_some()
     }
@@ -212,15 +215,15 @@ impl Commit {
 
     /// When the commit was appended, by the writer's wall clock, to the microsecond.
     ///
-    /// Clocks differ and can step back, so order commits by [`position`](Self::position). A commit that release 0.1.1
-    /// wrote has no time, unless its backend [supplies one](Self::or_time).
+    /// Clocks differ and can step back, so order commits by [`position`](Self::position). A commit that
+    /// release 0.1.1 wrote has no time, unless its backend [supplies one](Self::or_time).
     #[doc(alias("timestamp", "created_at"))]
     pub fn time(&self) -> Option<SystemTime> {
         UNIX_EPOCH.checked_add(Duration::from_micros(self.body.time_us?))
     }
 
-    /// Sets the [time](Self::time) if the commit has none, for a [`Backend`](crate::store::Backend) that knows when it
-    /// stored each record. A time before 1970 is ignored.
+    /// Sets the [time](Self::time) if the commit has none, for a [`Backend`](crate::store::Backend) that
+    /// knows when it stored each record. A time before 1970 is ignored.
     #[must_use]
     pub fn or_time(mut self, time: SystemTime) -> Self {
         if self.body.time_us.is_none() {

@@ -11,7 +11,8 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 type Source = Arc<dyn std::error::Error + Send + Sync>;
 
-/// An error from a store, a projection or an inbox. [`outcome`](Self::outcome) says whether a write took effect.
+/// An error from a store, a projection or an inbox. [`outcome`](Self::outcome) says whether a write took
+/// effect.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -65,7 +66,8 @@ pub enum Error {
         source: Source,
     },
 
-    /// Stored data is missing, damaged, or was written by another program or a newer release. Nothing was changed.
+    /// Stored data is missing, damaged, or was written by another program or a newer release. Nothing was
+    /// changed.
     #[error("unusable stored data: {reason}; nothing was changed")]
     Corrupt {
         /// What was found.
@@ -157,8 +159,8 @@ impl Error {
         Self::Full { outcome }
     }
 
-    /// Whether the failed write took effect. After [`Outcome::Unknown`], a command is safe to repeat if it has an
-    /// [ID](crate::CommandOptions::with_id).
+    /// Whether the failed write took effect. After [`Outcome::Unknown`], a command is safe to repeat if it
+    /// has an [ID](crate::CommandOptions::with_id).
     pub fn outcome(&self) -> Outcome {
         match self {
             Self::Full { outcome } | Self::Storage { outcome, .. } => *outcome,

@@ -19,7 +19,8 @@ pub struct ProjectorStatus {
     pub error: Option<Error>,
     /// Why the event store must be reopened, if it must.
     pub store_error: Option<Error>,
-    /// Why the store or the projection's [destination](crate::Projection::availability) is unavailable, if one is.
+    /// Why the store or the projection's [destination](crate::Projection::availability) is unavailable, if
+    /// one is.
     pub outage: Option<Error>,
 }
 

@@ -14,13 +14,14 @@ use crate::{Aggregate, Checkpoint, Commit, Error, EventStore, Projection};
 
 /// A transactional outbox relay: a [`Projection`] that publishes messages for stored events.
 ///
-/// The event store is the outbox, so a message is sent if and only if its event was stored, and not [erased](Self::on_erasure) first. The relay saves its
-/// checkpoint in the store after the broker has confirmed a batch. After a crash it may repeat a message, with the same
-/// [ID](Message::id). The broker drops a repeat within its deduplication window, and the consumer's inbox drops the
-/// rest: see `sqlite::Inbox` and [`CommandOptions::with_id`](crate::CommandOptions::with_id).
+/// The event store is the outbox, so a message is sent if and only if its event was stored, and not
+/// [erased](Self::on_erasure) first. The relay saves its checkpoint in the store after the broker has
+/// confirmed a batch. After a crash it may repeat a message, with the same [ID](Message::id). The broker
+/// drops a repeat within its deduplication window, and the consumer's inbox drops the rest: see
+/// `sqlite::Inbox` and [`CommandOptions::with_id`](crate::CommandOptions::with_id).
 ///
-/// Messages that share an aggregate instance or a [key](Message::key) are published in the order of their events. A
-/// [rebuild](crate::Projector::rebuild) publishes all messages again.
+/// Messages that share an aggregate instance or a [key](Message::key) are published in the order of their
+/// events. A [rebuild](crate::Projector::rebuild) publishes all messages again.
 ///
 /// ```
 /// use quorate_cqrs::{EventStore, Projector, Relay, Repository};
@@ -60,8 +61,8 @@ pub struct Relay<T> {
     handlers: Vec<(&'static str, Handler<T>)>,
     /// The stored checkpoint, once it has been read.
     checkpoint: Option<Checkpoint>,
-    /// The messages after the checkpoint that the broker has confirmed. A retry skips them, or else they could fill
-    /// the topic again each time.
+    /// The messages after the checkpoint that the broker has confirmed. A retry skips them, or else they
+    /// could fill the topic again each time.
     confirmed: BTreeSet<Place>,
 }
 
@@ -92,9 +93,10 @@ impl<T: Payload> Relay<T> {
 
     /// Adds a handler that returns the message for an event, if it has one. It must be deterministic.
     ///
-    /// A message without an ID gets one that is unique to its event and handler. An aggregate's handlers are numbered
-    /// in order, so add a new one after the others. A message without a key gets the aggregate's ID. If the broker
-    /// refuses a message, the relay waits at it and [reports](crate::Projector::error) the error.
+    /// A message without an ID gets one that is unique to its event and handler. An aggregate's handlers are
+    /// numbered in order, so add a new one after the others. A message without a key gets the aggregate's ID.
+    /// If the broker refuses a message, the relay waits at it and [reports](crate::Projector::error) the
+    /// error.
     #[must_use]
     pub fn on<A: Aggregate>(
         mut self,
@@ -107,11 +109,11 @@ impl<T: Payload> Relay<T> {
         self
     }
 
-    /// Adds a handler that returns the message for the [erasure](EventStore::erase) of an aggregate, if it has one. It counts as one
-    /// of the aggregate's [handlers](Self::on).
+    /// Adds a handler that returns the message for the [erasure](EventStore::erase) of an aggregate, if it
+    /// has one. It counts as one of the aggregate's [handlers](Self::on).
     ///
-    /// It follows the aggregate's earlier messages. Those that the relay had not published at the erasure are never sent, which
-    /// is logged as a warning.
+    /// It follows the aggregate's earlier messages. Those that the relay had not published at the erasure are
+    /// never sent, which is logged as a warning.
     #[must_use]
     pub fn on_erasure<A: Aggregate>(
         mut self,
@@ -146,7 +148,8 @@ impl<T: Payload> Relay<T> {
         Ok(messages.into_iter().map(|(_, message)| message))
     }
 
-    /// Puts each unconfirmed message in the first round after the earlier messages of its stream and of its key.
+    /// Puts each unconfirmed message in the first round after the earlier messages of its stream and of its
+    /// key.
     fn rounds(&self, commits: &[Commit]) -> Result<Vec<Round<T>>, Error> {
         let mut rounds = Vec::new();
         let mut streams = BTreeMap::new();
@@ -196,7 +199,8 @@ impl<T: Payload> Projection for Relay<T> {
 
     async fn apply(&mut self, after: Checkpoint, commits: &[Commit]) -> Result<(), Error> {
         for round in self.rounds(commits)? {
-            // Concurrent messages share the broker's syncs. None is cancelled, so none can overtake its own retry.
+            // Concurrent messages share the broker's syncs. None is cancelled, so none can overtake its own
+            // retry.
             let topic = &self.topic;
             let publish = |(place, message)| async move { topic.publish(message).await.map(|_| place) };
             let results = join_all(round.into_iter().map(publish)).await;

@@ -16,13 +16,13 @@ use crate::commit::StoredCheckpoint;
 use crate::store::PROVISIONAL;
 use crate::{Aggregate, Checkpoint, CommandError, Commit, Error, EventStore, StreamId};
 
-/// Runs commands with optimistic concurrency: it loads the aggregate, lets it decide, and appends the events with the
-/// loaded version as the expected one. After a conflict it starts again.
+/// Runs commands with optimistic concurrency: it loads the aggregate, lets it decide, and appends the events
+/// with the loaded version as the expected one. After a conflict it starts again.
 ///
 /// It caches nothing, so any number of repositories and processes can share a store. Clones are cheap.
 ///
-/// Commands for one aggregate that use clones of one [`EventStore`] run in turn, so they do not conflict. A command
-/// stops waiting once its queue has not moved for a second.
+/// Commands for one aggregate that use clones of one [`EventStore`] run in turn, so they do not conflict. A
+/// command stops waiting once its queue has not moved for a second.
 #[doc(alias("command handler", "command bus"))]
 pub struct Repository<A> {
     store: EventStore,
@@ -38,8 +38,9 @@ pub struct Versioned<A> {
     pub state: A,
     /// The number of events. It is 0 for an aggregate that has none.
     pub version: u64,
-    /// The position of the last commit, or 0. A view that has [reached](crate::Projector::wait_for) it includes all
-    /// of these events. It is also 0 inside a database transaction, while that commit has no position yet.
+    /// The position of the last commit, or 0. A view that has [reached](crate::Projector::wait_for) it
+    /// includes all of these events. It is also 0 inside a database transaction, while that commit has no
+    /// position yet.
     pub position: u64,
 }
 
@@ -59,12 +60,12 @@ impl CommandOptions {
 
     /// Makes the command idempotent. An ID has 1 to 256 bytes.
     ///
-    /// The ID is stored in the same commit as the events. If any commit of the aggregate has it, however old, the
-    /// command is skipped and the current state is returned. A command that was rejected or caused no events stores no
-    /// ID.
+    /// The ID is stored in the same commit as the events. If any commit of the aggregate has it, however old,
+    /// the command is skipped and the current state is returned. A command that was rejected or caused no
+    /// events stores no ID.
     ///
-    /// A snapshot holds the last 1,000 IDs. Older ones are found through an index, which has one stored value for each
-    /// ID and costs a command up to four more reads.
+    /// A snapshot holds the last 1,000 IDs. Older ones are found through an index, which has one stored value
+    /// for each ID and costs a command up to four more reads.
     #[must_use]
     #[doc(alias("idempotency key", "inbox"))]
     pub fn with_id(self, id: impl Into<String>) -> Self {
@@ -99,13 +100,14 @@ impl<A: Aggregate> Repository<A> {
         Self { attempts_max, ..self }
     }
 
-    /// Saves a snapshot after a command once `interval` events have followed the last one, so that a load reads only
-    /// the events since then. A short interval makes loads cheaper and costs more writes.
+    /// Saves a snapshot after a command once `interval` events have followed the last one, so that a load
+    /// reads only the events since then. A short interval makes loads cheaper and costs more writes.
     ///
-    /// Change `schema_version` whenever the state's fields or [`Aggregate::apply`] change. A snapshot is only a cache:
-    /// it is ignored if it has another schema version, cannot be read, or has a field that `A` lacks.
-    /// A failure to save one is logged as a warning, as is a state that JSON would change, such as `Some(f64::NAN)`.
-    /// A snapshot lacks the fields that serde skips, so `decide` and `apply` must not depend on those.
+    /// Change `schema_version` whenever the state's fields or [`Aggregate::apply`] change. A snapshot is only
+    /// a cache: it is ignored if it has another schema version, cannot be read, or has a field that `A`
+    /// lacks. A failure to save one is logged as a warning, as is a state that JSON would change, such as
+    /// `Some(f64::NAN)`. A snapshot lacks the fields that serde skips, so `decide` and `apply` must not
+    /// depend on those.
     #[must_use]
     pub fn with_snapshots(self, interval: u64, schema_version: u32) -> Self
     where
@@ -130,15 +132,16 @@ impl<A: Aggregate> Repository<A> {
     /// Returns an aggregate's current state. An unknown ID gives the default state and version 0.
     ///
     /// # Errors
-    /// [`Error::Invalid`] unless `id` has 1 to 256 bytes, [`Error::Decode`], [`Error::Corrupt`] if events are missing,
-    /// or an error of the store.
+    /// [`Error::Invalid`] unless `id` has 1 to 256 bytes, [`Error::Decode`], [`Error::Corrupt`] if events are
+    /// missing, or an error of the store.
     pub async fn load(&self, id: &str) -> Result<Versioned<A>, Error> {
         Ok(self.replay(&StreamId::new(A::NAME, id)?, None).await?.0.into_versioned())
     }
 
     /// Runs a command, and returns the new state once its events are stored.
     ///
-    /// If the command may be retried, give it an ID with [`execute_with`](Self::execute_with), so that it runs once.
+    /// If the command may be retried, give it an ID with [`execute_with`](Self::execute_with), so that it
+    /// runs once.
     ///
     /// # Errors
     /// [`CommandError::Rejected`] from the aggregate, or as [`load`](Self::load) and [`EventStore::append`].
@@ -186,7 +189,8 @@ impl<A: Aggregate> Repository<A> {
             attempts += 1;
             match self.store.append_commit(commit).await {
                 Ok(commit) => {
-                    // A snapshot names its last commit by position, which this one lacks. The append has ruled out an erasure.
+                    // A snapshot names its last commit by position, which this one lacks. The append has
+                    // ruled out an erasure.
                     if commit.is_provisional() {
                         self.save_snapshot(&stream, &mut replay).await;
                     }

@@ -1,7 +1,8 @@
 //! Converts a stored event to the current schema version.
 //!
-//! An upcaster works on a `serde_json::Value`, which holds an integer beyond 64 bits as the nearest float. So each such integer
-//! gets a float of its own here, and that float is turned back into the integer wherever the upcaster has put it.
+//! An upcaster works on a `serde_json::Value`, which holds an integer beyond 64 bits as the nearest float. So
+//! each such integer gets a float of its own here, and that float is turned back into the integer wherever
+//! the upcaster has put it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -14,7 +14,8 @@ async fn send(repository: &Repository<Account>, id: u64) -> u64 {
     repository.execute_with("alice", vec![1], options).await.unwrap().version
 }
 
-/// What release 0.1.1 left after commands with the IDs `1..=count`: the commits, and a snapshot with the last IDs.
+/// What release 0.1.1 left after commands with the IDs `1..=count`: the commits, and a snapshot with the last
+/// IDs.
 async fn released(count: u64) -> (Faulty, Repository<Account>) {
     let backend = Faulty::default();
     for id in 1..=count {

@@ -2,7 +2,8 @@ use quorate_balance::Backend;
 
 use crate::Instance;
 
-/// Lets a balancer follow a [`Watch`](crate::Watch). The backend is the address, with the weight, priority and zone.
+/// Lets a balancer follow a [`Watch`](crate::Watch). The backend is the address, with the weight, priority
+/// and zone.
 ///
 /// ```
 /// use quorate_balance::{Balancer, Policy};

@@ -1,7 +1,7 @@
 //! A test suite for implementations of [`Provider`].
 //!
-//! Implement [`Harness`] and call [`run`]. The suite waits on Tokio's clock, so a provider without real I/O can run
-//! it with paused time.
+//! Implement [`Harness`] and call [`run`]. The suite waits on Tokio's clock, so a provider without real I/O
+//! can run it with paused time.
 //!
 //! ```
 //! use std::{net::SocketAddr, sync::Arc};
@@ -38,8 +38,8 @@ use async_trait::async_trait;
 use self::scene::{Scene, Stop};
 use crate::Provider;
 
-/// Connects the suite to a provider and its source. Implement [`registrar`](Self::registrar), or for a read-only
-/// provider [`set`](Self::set).
+/// Connects the suite to a provider and its source. Implement [`registrar`](Self::registrar), or for a
+/// read-only provider [`set`](Self::set).
 #[async_trait]
 pub trait Harness: Send {
     /// The provider that the suite watches through. [`Fault::Disconnect`] applies to it.
@@ -50,8 +50,8 @@ pub trait Harness: Send {
         None
     }
 
-    /// Makes a read-only source list these addresses, also while it is disconnected. They are IPv4, with port 80.
-    /// Nothing connects to them.
+    /// Makes a read-only source list these addresses, also while it is disconnected. They are IPv4, with
+    /// port 80. Nothing connects to them.
     async fn set(&mut self, service: &str, addresses: &[SocketAddr]) {
         let _ = (service, addresses);
     }

@@ -25,9 +25,9 @@ impl Discovery {
         Self { provider: Arc::new(provider), grace: Duration::ZERO }
     }
 
-    /// Makes later watches keep the instances that the source no longer lists after an outage, for this long. A source
-    /// that lost its data, or expired all leases, then does not empty the lists before the instances have registered
-    /// again. Use the instances' TTL. By default there is no grace period.
+    /// Makes later watches keep the instances that the source no longer lists after an outage, for this long.
+    /// A source that lost its data, or expired all leases, then does not empty the lists before the instances
+    /// have registered again. Use the instances' TTL. By default there is no grace period.
     ///
     /// An instance that stopped during the outage also stays that long.
     #[must_use]
@@ -54,8 +54,8 @@ impl Discovery {
 
     /// Lists an instance until the returned guard is dropped, or for `ttl` after the process dies.
     ///
-    /// `ttl` is from 1 s to 24 h, and the lease is renewed at a third of it. A short one removes a dead instance
-    /// sooner, but also a live one that stalls. The instance replaces any other with its ID.
+    /// `ttl` is from 1 s to 24 h, and the lease is renewed at a third of it. A short one removes a dead
+    /// instance sooner, but also a live one that stalls. The instance replaces any other with its ID.
     ///
     /// # Cancel safety
     ///
@@ -75,8 +75,8 @@ impl Discovery {
         Registration::start(Arc::clone(&self.provider), Lease::new(service, instance, ttl)?).await
     }
 
-    /// Like [`register`](Self::register), but returns at once and retries until the source has the instance. A service
-    /// can then start before its registry. [`Registration::error`] is `None` once it is listed.
+    /// Like [`register`](Self::register), but returns at once and retries until the source has the instance.
+    /// A service can then start before its registry. [`Registration::error`] is `None` once it is listed.
     ///
     /// # Errors
     ///

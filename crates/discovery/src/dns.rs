@@ -20,11 +20,12 @@ use crate::{Error, Instance};
 /// The service's name selects the records:
 ///
 /// - `host:port` gives an instance for each A and AAAA record.
-/// - A name without a port, such as `_service._proto.name` or `orders.service.consul`, gives one for each address of
-///   each SRV target (RFC 2782), with the record's port and priority. A target's addresses share its weight.
+/// - A name without a port, such as `_service._proto.name` or `orders.service.consul`, gives one for each
+///   address of each SRV target (RFC 2782), with the record's port and priority. A target's addresses share
+///   its weight.
 ///
-/// An instance's ID is its address. TTLs are held between one second and one hour. A timeout or a server failure keeps
-/// the last good addresses. So does a name without records, unless you choose
+/// An instance's ID is its address. TTLs are held between one second and one hour. A timeout or a server
+/// failure keeps the last good addresses. So does a name without records, unless you choose
 /// [`with_negative_answers`](Self::with_negative_answers), as most programs should.
 ///
 /// Queries have the timeouts of `quorate_net::DnsResolver`.
@@ -86,11 +87,11 @@ impl Dns {
         Ok(Self::new(&DnsResolver::with_servers(servers)))
     }
 
-    /// Removes the addresses of a name that the server says does not exist or has no records (RFC 2308). It is asked
-    /// again when the negative TTL of the zone's SOA record ends.
+    /// Removes the addresses of a name that the server says does not exist or has no records (RFC 2308). It
+    /// is asked again when the negative TTL of the zone's SOA record ends.
     ///
-    /// Without this, such a name keeps its last addresses. That suits a name server that answers NXDOMAIN while it
-    /// starts.
+    /// Without this, such a name keeps its last addresses. That suits a name server that answers NXDOMAIN
+    /// while it starts.
     #[must_use]
     #[doc(alias = "NXDOMAIN")]
     pub fn with_negative_answers(self) -> Self {

@@ -26,8 +26,8 @@ use crate::{Error, Instance};
 
 /// A provider that stores each instance as JSON under `PREFIX/SERVICE/ID`, with an etcd lease of its own.
 ///
-/// The service and the ID are percent-encoded. etcd rounds a TTL up to whole seconds, and raises it to 1.5 election
-/// timeouts (2 s by default).
+/// The service and the ID are percent-encoded. etcd rounds a TTL up to whole seconds, and raises it to 1.5
+/// election timeouts (2 s by default).
 #[derive(Clone)]
 pub struct Etcd {
     client: Client,
@@ -52,13 +52,14 @@ impl Etcd {
         Ok(Self::new(client))
     }
 
-    /// Uses a client that the caller has configured, for instance with TLS. Start from [`options`](Self::options).
+    /// Uses a client that the caller has configured, for instance with TLS. Start from
+    /// [`options`](Self::options).
     pub fn new(client: Client) -> Self {
         Self { client, prefix: "/quorate/services".to_owned() }
     }
 
-    /// Connection options with which a client notices a dead member, or one that is cut off from the leader. With a
-    /// user name, any client logs in again when etcd rejects its token.
+    /// Connection options with which a client notices a dead member, or one that is cut off from the leader.
+    /// With a user name, any client logs in again when etcd rejects its token.
     pub fn options() -> ConnectOptions {
         ConnectOptions::new()
             .with_require_leader(true)
@@ -92,8 +93,8 @@ impl Etcd {
         attempt(self.client.clone()).await
     }
 
-    /// Makes an idempotent call. The client picks a member at random, also a dead one, so a failed or slow attempt
-    /// is followed by another while the earlier ones continue.
+    /// Makes an idempotent call. The client picks a member at random, also a dead one, so a failed or slow
+    /// attempt is followed by another while the earlier ones continue.
     async fn call<T, F>(&self, attempt: impl Fn(Client) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
@@ -233,7 +234,8 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 const CALL_MAX: Duration = Duration::from_secs(2);
 const HEDGE_AFTER: Duration = Duration::from_millis(250);
 const ATTEMPTS_MAX: usize = 4;
-/// Further attempts after failed connections. An attempt of several requests often meets a dead member in one of them.
+/// Further attempts after failed connections. An attempt of several requests often meets a dead member in one
+/// of them.
 const REDIALS_MAX: usize = 12;
 /// How etcd says that a token is unknown, has expired, or is older than a change of users or roles.
 const STALE_TOKEN: [&str; 4] = [

@@ -7,7 +7,8 @@ use crate::instance::check_name;
 use crate::provider::{Provider, Publisher};
 use crate::{Error, Instance};
 
-/// A read-only provider of lists that the program sets, for instance from its config file. Clones share the lists.
+/// A read-only provider of lists that the program sets, for instance from its config file. Clones share the
+/// lists.
 ///
 /// A service that has not been set has no instances.
 ///

@@ -15,14 +15,14 @@ use crate::{Error, wire};
 
 /// A provider without a central registry: each node gossips its instances in its metadata.
 ///
-/// It owns one metadata key, so create one for each node and clone it. A node's instances and its other metadata must
-/// fit in [`METADATA_MAX`] bytes; an instance takes about 50 plus its text. A deregistration returns once another
-/// member knows of it.
+/// It owns one metadata key, so create one for each node and clone it. A node's instances and its other
+/// metadata must fit in [`METADATA_MAX`] bytes; an instance takes about 50 plus its text. A deregistration
+/// returns once another member knows of it.
 ///
-/// The instances of a dead node leave when the membership declares it failed, whatever their TTL. A node that reaches
-/// no other member cannot tell their failure from its own, so it keeps the last good list; bound that with
-/// [`with_isolation_max`](Self::with_isolation_max). Once the membership
-/// has stopped, the watches and registrations report a stop through [`Handle`](crate::Handle).
+/// The instances of a dead node leave when the membership declares it failed, whatever their TTL. A node that
+/// reaches no other member cannot tell their failure from its own, so it keeps the last good list; bound that
+/// with [`with_isolation_max`](Self::with_isolation_max). Once the membership has stopped, the watches and
+/// registrations report a stop through [`Handle`](crate::Handle).
 ///
 /// ```
 /// use std::{sync::Arc, time::Duration};
@@ -67,8 +67,9 @@ impl Gossip {
         Self { node: Arc::new(node), isolation_max: Duration::MAX }
     }
 
-    /// Limits how long a node that reaches no other member keeps listing the failed members' instances. A minute suits
-    /// most programs. By default there is no limit, so if all other nodes crash, their instances stay.
+    /// Limits how long a node that reaches no other member keeps listing the failed members' instances. A
+    /// minute suits most programs. By default there is no limit, so if all other nodes crash, their instances
+    /// stay.
     #[must_use]
     pub fn with_isolation_max(self, limit: Duration) -> Self {
         Self { isolation_max: limit, ..self }
@@ -212,7 +213,8 @@ fn key(lease: &Lease) -> (String, String) {
 const KEY: &str = "quorate.discovery";
 const JOIN_WAIT: Duration = Duration::from_secs(2);
 
-/// A member's claims in one service. They are its plain metadata if it has no other, and always in release 0.1.1.
+/// A member's claims in one service. They are its plain metadata if it has no other, and always in release
+/// 0.1.1.
 fn claims(member: &Member, service: &str) -> Vec<Claim> {
     let mut claims: Vec<Claim> =
         wire::decode(member.value(KEY).unwrap_or(member.metadata())).unwrap_or_default();

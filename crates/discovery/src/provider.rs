@@ -9,9 +9,9 @@ use crate::{Error, Instance};
 
 /// A source of instances, and optionally a place to register them.
 ///
-/// [`Discovery`](crate::Discovery) validates arguments, schedules renewals, retries with backoff and keeps the
-/// last good list. It gives each lease call five seconds, and may drop any call's future. A read-only provider
-/// implements only [`follow`](Self::follow).
+/// [`Discovery`](crate::Discovery) validates arguments, schedules renewals, retries with backoff and keeps
+/// the last good list. It gives each lease call five seconds, and may drop any call's future. A read-only
+/// provider implements only [`follow`](Self::follow).
 ///
 /// ```
 /// use quorate_discovery::provider::{Provider, Publisher};
@@ -33,8 +33,9 @@ use crate::{Error, Instance};
 pub trait Provider: Send + Sync + 'static {
     /// Publishes the service's whole list, and again after each change, until the future is dropped.
     ///
-    /// If it returns, it is called again after a backoff. So return `Ok` to resynchronise, for instance after a
-    /// compaction, and an error if the source is unreachable. Publish an empty list only if the source says so.
+    /// If it returns, it is called again after a backoff. So return `Ok` to resynchronise, for instance after
+    /// a compaction, and an error if the source is unreachable. Publish an empty list only if the source says
+    /// so.
     async fn follow(&self, service: &str, publisher: &Publisher) -> Result<(), Error>;
 
     /// Rejects a service name that this provider cannot look up. The default accepts all names.
@@ -61,8 +62,8 @@ pub trait Provider: Send + Sync + 'static {
         Err(Error::ReadOnly)
     }
 
-    /// Waits until the source has stopped permanently, and returns the cause. Its watches and registrations then stop
-    /// with that error. The default never returns, which suits a source that can recover.
+    /// Waits until the source has stopped permanently, and returns the cause. Its watches and registrations
+    /// then stop with that error. The default never returns, which suits a source that can recover.
     async fn source_stopped(&self) -> Error {
         std::future::pending().await
     }

@@ -14,11 +14,11 @@ use crate::{Error, Health};
 
 /// Keeps an instance registered. Dropping it deregisters in the background.
 ///
-/// It renews the lease, and registers again if the lease was lost. If a later registration takes the instance's ID,
-/// this one stands by until the ID is free.
+/// It renews the lease, and registers again if the lease was lost. If a later registration takes the
+/// instance's ID, this one stands by until the ID is free.
 ///
-/// As a [`Handle`], it is healthy while its last renewal succeeded, and so not while it stands by. A shutdown removes
-/// the instance. It fails if its source [stops permanently](Provider::source_stopped).
+/// As a [`Handle`], it is healthy while its last renewal succeeded, and so not while it stands by. A shutdown
+/// removes the instance. It fails if its source [stops permanently](Provider::source_stopped).
 #[must_use = "dropping the registration removes the instance"]
 #[derive(Debug)]
 pub struct Registration {
@@ -111,7 +111,8 @@ impl Handle for Registration {
     }
 }
 
-/// Runs until the shutdown or the source's stop. A call in flight is awaited, so that a put cannot follow the revocation.
+/// Runs until the shutdown or the source's stop. A call in flight is awaited, so that a put cannot follow the
+/// revocation.
 async fn keep_alive(
     provider: &dyn Provider,
     mut lease: Lease,

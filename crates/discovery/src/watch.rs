@@ -18,7 +18,8 @@ use crate::{Error, Health, Instance, Provider};
 
 /// A service's instances at one moment, ordered by ID. Clones share them.
 ///
-/// Iterating over it yields the [`ready`](Self::ready) instances, which are those that a load balancer should use.
+/// Iterating over it yields the [`ready`](Self::ready) instances, which are those that a load balancer should
+/// use.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Snapshot(pub(crate) Arc<[Instance]>);
 
@@ -28,7 +29,8 @@ impl Snapshot {
         &self.0
     }
 
-    /// The instances that should receive requests: the healthy ones in the most preferred priority that has any.
+    /// The instances that should receive requests: the healthy ones in the most preferred priority that has
+    /// any.
     pub fn ready(&self) -> impl Iterator<Item = &Instance> {
         let preferred = self.healthy().map(|instance| instance.priority).min();
         self.healthy().filter(move |instance| Some(instance.priority) == preferred)
@@ -51,15 +53,16 @@ impl IntoIterator for Snapshot {
 
 /// A [`Stream`] of a service's [`Snapshot`]s.
 ///
-/// The first item is the current list, as soon as the source has given one. Each later item follows a change. A
-/// slow reader skips to the newest list. While the source is unreachable the stream is silent, so the reader keeps
-/// the last good list; [`error`](Self::error) says why.
+/// The first item is the current list, as soon as the source has given one. Each later item follows a change.
+/// A slow reader skips to the newest list. While the source is unreachable the stream is silent, so the
+/// reader keeps the last good list; [`error`](Self::error) says why.
 ///
 /// Clones share one subscription, which ends when the last is dropped. A clone starts with the current list.
 ///
-/// As a [`Handle`], it is healthy once it has a list. It stays so during an outage, because the last good list still
-/// serves; its status and events report the outage. If its source [stops permanently](Provider::source_stopped), the
-/// handle fails, and the stream stays silent until a shutdown. A balancer's `follow_source` reports both.
+/// As a [`Handle`], it is healthy once it has a list. It stays so during an outage, because the last good
+/// list still serves; its status and events report the outage. If its source
+/// [stops permanently](Provider::source_stopped), the handle fails, and the stream stays silent until a
+/// shutdown. A balancer's `follow_source` reports both.
 pub struct Watch {
     observer: Observer<WatchStatus, SourceEvent>,
     task: Arc<Task>,
@@ -131,9 +134,9 @@ impl Watch {
         self.observer.status().snapshot
     }
 
-    /// Turns the watch into one that yields the healthy instances of all priorities. A load balancer that follows it
-    /// moves to the next priority when its own health checks or requests fail, as RFC 2782 describes. Use it for SRV
-    /// records, which carry no health.
+    /// Turns the watch into one that yields the healthy instances of all priorities. A load balancer that
+    /// follows it moves to the next priority when its own health checks or requests fail, as RFC 2782
+    /// describes. Use it for SRV records, which carry no health.
     pub fn with_failover(self) -> FailoverWatch {
         FailoverWatch(self)
     }

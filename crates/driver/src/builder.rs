@@ -9,8 +9,8 @@ use crate::{Driver, Host, Inbox, Storage};
 
 /// Configures and starts a [`Driver`].
 ///
-/// Its [`inbox`](Self::inbox) exists before the start, so that a host can own a network registration that delivers to
-/// it. Dropping the builder closes the inbox. A queue limit of zero is raised to one.
+/// Its [`inbox`](Self::inbox) exists before the start, so that a host can own a network registration that
+/// delivers to it. Dropping the builder closes the inbox. A queue limit of zero is raised to one.
 #[must_use]
 pub struct Builder<H: Host> {
     settings: Settings,
@@ -36,7 +36,8 @@ impl<H: Host> Builder<H> {
     /// Sets how many requests may wait for the next turn. More fail with [`Error::Full`](crate::Error::Full).
     /// Default: 4,096.
     ///
-    /// A higher limit absorbs larger bursts and allows longer turns. Requests that the host has taken do not count.
+    /// A higher limit absorbs larger bursts and allows longer turns. Requests that the host has taken do not
+    /// count.
     pub fn requests_max(self, requests: usize) -> Self {
         self.inbox().configure(|limits| limits.requests = requests.max(1));
         self
@@ -56,18 +57,18 @@ impl<H: Host> Builder<H> {
         self
     }
 
-    /// Calls [`Host::tick`] in the first turn and then at this interval, which is raised to at least 1 ms. Missed
-    /// ticks are skipped. Default: no ticks, so an idle driver does not wake.
+    /// Calls [`Host::tick`] in the first turn and then at this interval, which is raised to at least 1 ms.
+    /// Missed ticks are skipped. Default: no ticks, so an idle driver does not wake.
     pub fn tick_interval(mut self, interval: Duration) -> Self {
         self.settings.tick_interval = Some(interval.max(Duration::from_millis(1)));
         self
     }
 
-    /// Sets how long a stopped driver waits for its storage and for [`Host::close`]. It then logs an error and
-    /// reports the stop, although the storage may still be open. Default: 10 s.
+    /// Sets how long a stopped driver waits for its storage and for [`Host::close`]. It then logs an error
+    /// and reports the stop, although the storage may still be open. Default: 10 s.
     ///
-    /// A storage call that never returns also blocks the drop of the runtime; use `Runtime::shutdown_timeout`. Tokio's
-    /// paused clock does not advance by itself during a storage call.
+    /// A storage call that never returns also blocks the drop of the runtime; use
+    /// `Runtime::shutdown_timeout`. Tokio's paused clock does not advance by itself during a storage call.
     pub fn stop_timeout(mut self, timeout: Duration) -> Self {
         self.settings.stop_timeout = timeout;
         self

@@ -1,4 +1,5 @@
-//! Counts a server's open calls, so that a stop can wait for them. It is for the quorate crates, and not part of the API.
+//! Counts a server's open calls, so that a stop can wait for them. It is for the quorate crates, and not part
+//! of the API.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -35,7 +35,8 @@ impl<H: Host> Driver<H> {
     ///
     /// # Cancel safety
     ///
-    /// Once polled, the request stays queued if the future is dropped. The host can see that the channel is closed.
+    /// Once polled, the request stays queued if the future is dropped. The host can see that the channel is
+    /// closed.
     ///
     /// # Errors
     ///
@@ -51,8 +52,8 @@ impl<H: Host> Driver<H> {
         &self.inbox
     }
 
-    /// Refuses further requests, has the host [shut down](Host::shutdown), and waits as [`stopped`](Self::stopped)
-    /// does. Requests that are already queued reach the host first.
+    /// Refuses further requests, has the host [shut down](Host::shutdown), and waits as
+    /// [`stopped`](Self::stopped) does. Requests that are already queued reach the host first.
     ///
     /// # Cancel safety
     ///
@@ -90,7 +91,8 @@ impl<H: Host> Driver<H> {
     ///
     /// # Errors
     ///
-    /// It has stopped or is stopping, or its transport has shut down. The driver keeps running in the last case.
+    /// It has stopped or is stopping, or its transport has shut down. The driver keeps running in the last
+    /// case.
     pub fn health(&self) -> Result<(), Unhealthy>
     where
         H::Error: fmt::Display,
@@ -113,8 +115,8 @@ impl<H: Host<Error: std::error::Error + Send + Sync + 'static>> Driver<H> {
         self.handle_stopped().await
     }
 
-    /// [`stopped`](Self::stopped), as [`Handle::stopped`](crate::Handle::stopped) reports it: it also returns when the
-    /// transport of an attached `Network` shuts down.
+    /// [`stopped`](Self::stopped), as [`Handle::stopped`](crate::Handle::stopped) reports it: it also returns
+    /// when the transport of an attached `Network` shuts down.
     pub async fn handle_stopped(&self) -> Stop {
         future::select(pin!(self.stopped()), pin!(self.inbox.clone().transport_closed())).await;
         if self.inbox.is_transport_closed() {

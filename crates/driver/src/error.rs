@@ -56,8 +56,8 @@ pub enum StopReason<E> {
     /// The driver's task was dropped, normally because its Tokio runtime shut down.
     #[error("the Tokio runtime shut down while the node was running")]
     Runtime,
-    /// The transport shut down. Only a [`Handle`](crate::Handle) gives this reason. The driver may keep running for
-    /// local calls until it is shut down.
+    /// The transport shut down. Only a [`Handle`](crate::Handle) gives this reason. The driver may keep
+    /// running for local calls until it is shut down.
     #[error("the transport has shut down")]
     TransportClosed,
 }

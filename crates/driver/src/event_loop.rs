@@ -19,7 +19,8 @@ pub(crate) struct EventLoop<H: Host, S> {
     host: H,
     worker: Worker<H, S>,
     jobs: Vec<H::Job>,
-    /// Those of an inline storage. They are buffered so that a panic of the core is not blamed on the storage.
+    /// Those of an inline storage. They are buffered so that a panic of the core is not blamed on the
+    /// storage.
     completions: Vec<Input<H>>,
     start: Instant,
     now: Time,
@@ -198,8 +199,8 @@ async fn wait<H: Host>(
 
 /// Decides whether to yield before a turn.
 ///
-/// A yield lets other tasks add requests to the batch, but costs a poll of the runtime's I/O driver. That is wasted on
-/// a single caller, so after a quick yield that found no company the next few are skipped.
+/// A yield lets other tasks add requests to the batch, but costs a poll of the runtime's I/O driver. That is
+/// wasted on a single caller, so after a quick yield that found no company the next few are skipped.
 #[derive(Default)]
 struct Batching {
     skips: u8,

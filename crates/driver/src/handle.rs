@@ -1,7 +1,7 @@
 //! One way to observe and stop whatever runs in the background.
 //!
-//! Applications use [`Handle`]. To implement it, run the work on a [`Driver`](crate::Driver) or a `Task`, give the
-//! work a [`Publisher`], and keep its [`Observer`] in the handle.
+//! Applications use [`Handle`]. To implement it, run the work on a [`Driver`](crate::Driver) or a `Task`,
+//! give the work a [`Publisher`], and keep its [`Observer`] in the handle.
 
 mod publisher;
 mod replicated;
@@ -21,7 +21,8 @@ pub use task::{ShutdownSignal, Task};
 
 use crate::StopReason;
 
-/// Why a [`Handle`]'s work stopped. The error in [`StopReason::Failed`] can be downcast to its crate's own type.
+/// Why a [`Handle`]'s work stopped. The error in [`StopReason::Failed`] can be downcast to its crate's own
+/// type.
 pub type Stop = StopReason<Arc<dyn std::error::Error + Send + Sync>>;
 
 /// The handle of something that runs in the background.
@@ -61,13 +62,14 @@ pub trait Handle: Send + Sync {
     ///
     /// # Errors
     ///
-    /// The reason why it may not. If it [`is_stopped`](Unhealthy::is_stopped), then [`stopped`](Self::stopped) returns
-    /// and the streams end, at the latest when a shutdown in progress completes.
+    /// The reason why it may not. If it [`is_stopped`](Unhealthy::is_stopped), then
+    /// [`stopped`](Self::stopped) returns and the streams end, at the latest when a shutdown in progress
+    /// completes.
     #[doc(alias("readiness"))]
     fn health(&self) -> Result<(), Unhealthy>;
 
-    /// Stops the work for all clones of the handle, waits until it has released its resources, and returns the same
-    /// reason as [`stopped`](Self::stopped). It can be repeated.
+    /// Stops the work for all clones of the handle, waits until it has released its resources, and returns
+    /// the same reason as [`stopped`](Self::stopped). It can be repeated.
     ///
     /// # Cancel safety
     ///
@@ -76,8 +78,8 @@ pub trait Handle: Send + Sync {
 
     /// Waits until the work has stopped, and returns the reason. Each call returns the same reason.
     ///
-    /// Work that has lost its transport or its store counts as stopped. It may still serve local calls and hold its
-    /// resources, so call [`shutdown`](Self::shutdown) before starting it again.
+    /// Work that has lost its transport or its store counts as stopped. It may still serve local calls and
+    /// hold its resources, so call [`shutdown`](Self::shutdown) before starting it again.
     ///
     /// # Cancel safety
     ///
@@ -99,7 +101,8 @@ impl Unhealthy {
         Self { reason: reason.into(), is_stopped: false }
     }
 
-    /// The work has stopped, is stopping, or has lost something that it cannot get back, such as its transport.
+    /// The work has stopped, is stopping, or has lost something that it cannot get back, such as its
+    /// transport.
     pub fn stopped(reason: impl fmt::Display) -> Self {
         Self { reason: reason.to_string().into(), is_stopped: true }
     }

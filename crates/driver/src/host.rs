@@ -6,18 +6,19 @@ use crate::StopReason;
 
 /// Connects a sans-IO [`Core`] to the outside: it turns requests into inputs, and executes outputs.
 ///
-/// A host owns what the core must not, such as sockets and reply channels. Its methods run on the driver's task
-/// and must not block. The [crate page](crate) has an example.
+/// A host owns what the core must not, such as sockets and reply channels. Its methods run on the driver's
+/// task and must not block. The [crate page](crate) has an example.
 ///
 /// The driver works in turns. A turn reads the clock once, takes all queued input and then runs, in order:
 ///
 /// 1. [`tick`](Self::tick), if it is due.
 /// 2. [`Core::handle`] for the completions, then for the peers' messages.
 /// 3. [`request`](Self::request) for the priority requests, then for the others.
-/// 4. [`Core::handle`] for the [`timer`](Self::timer), if the core's deadline has passed. A heartbeat that was
-///    queued while the process stalled is thus seen before its timeout.
+/// 4. [`Core::handle`] for the [`timer`](Self::timer), if the core's deadline has passed. A heartbeat that
+///    was queued while the process stalled is thus seen before its timeout.
 /// 5. [`shutdown`](Self::shutdown), if it was requested.
-/// 6. [`output`](Self::output) for the core's outputs. The jobs submitted so far go to the storage as one batch.
+/// 6. [`output`](Self::output) for the core's outputs. The jobs submitted so far go to the storage as one
+///    batch.
 /// 7. [`end_turn`](Self::end_turn).
 pub trait Host: Send + Sized + 'static {
     /// The state machine.
@@ -31,7 +32,8 @@ pub trait Host: Send + Sized + 'static {
 
     /// Returns the input that tells the core that its [deadline](Core::deadline) has passed.
     ///
-    /// The core must then move or clear its deadline, or the driver busy-loops, which also stops Tokio's paused clock.
+    /// The core must then move or clear its deadline, or the driver busy-loops, which also stops Tokio's
+    /// paused clock.
     fn timer() -> <Self::Core as Core>::Input;
 
     /// Starts a request, usually by keeping its reply channel and calling [`Context::handle`].
@@ -47,8 +49,8 @@ pub trait Host: Send + Sized + 'static {
         false
     }
 
-    /// Whether a message or completion may wait for the next turn, given the key from [`Context::defer`]. It runs
-    /// under the inbox's lock, so it must be quick. The default is `false`.
+    /// Whether a message or completion may wait for the next turn, given the key from [`Context::defer`]. It
+    /// runs under the inbox's lock, so it must be quick. The default is `false`.
     fn is_deferred(_input: &<Self::Core as Core>::Input, _key: u64) -> bool {
         false
     }
@@ -64,14 +66,15 @@ pub trait Host: Send + Sized + 'static {
 
     /// Starts a graceful shutdown. It is called at most once, and no request follows it.
     ///
-    /// The default stops at the end of this turn. An override must call [`Context::stop`], now or within a bounded
-    /// time, for example after a leadership transfer. Messages, completions and timers continue until then.
+    /// The default stops at the end of this turn. An override must call [`Context::stop`], now or within a
+    /// bounded time, for example after a leadership transfer. Messages, completions and timers continue until
+    /// then.
     fn shutdown(&mut self, cx: &mut Context<'_, Self>) {
         cx.stop(StopReason::Shutdown);
     }
 
-    /// Disposes of a request that was still queued when the driver stopped, and so had no effect. The default drops
-    /// it.
+    /// Disposes of a request that was still queued when the driver stopped, and so had no effect. The default
+    /// drops it.
     fn reject(_request: Self::Request) {}
 
     /// Releases the host's resources after the last turn. It is not called if the runtime shuts down.
@@ -128,7 +131,8 @@ impl<H: Host> Context<'_, H> {
         self.jobs.push(job);
     }
 
-    /// Lets the input that [`Host::is_deferred`] selects with `key` wait for the next turn instead of causing one.
+    /// Lets the input that [`Host::is_deferred`] selects with `key` wait for the next turn instead of causing
+    /// one.
     ///
     /// Call it last in [`Host::end_turn`]. It is ignored if the core gets input there, or has no deadline.
     pub fn defer(&mut self, key: u64) {

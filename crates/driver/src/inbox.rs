@@ -11,8 +11,8 @@ use crate::{Error, Host, StopReason};
 
 /// A driver's input queues, for the network and for background tasks.
 ///
-/// Clones share the queues and do not keep the driver running. The methods take one short lock, and work on any
-/// thread.
+/// Clones share the queues and do not keep the driver running. The methods take one short lock, and work on
+/// any thread.
 pub struct Inbox<H: Host>(Arc<Mutex<Queues<H>>>);
 
 struct Queues<H: Host> {
@@ -81,7 +81,8 @@ impl<H: Host> Inbox<H> {
 
     /// Queues the result of work that the core asked for. It is dropped only if the driver stops.
     ///
-    /// The core's outstanding work is the only bound on this queue, so do not use it for input from peers or clients.
+    /// The core's outstanding work is the only bound on this queue, so do not use it for input from peers or
+    /// clients.
     pub fn complete(&self, completion: <H::Core as Core>::Input) {
         let queues = self.lock();
         if queues.state != State::Closed {
@@ -103,8 +104,8 @@ impl<H: Host> Inbox<H> {
 
     /// Schedules the driver's task, even without input.
     ///
-    /// A task that has yielded is resumed only by the same Tokio worker. If that worker is blocked, a call from another
-    /// thread moves the task to a free one.
+    /// A task that has yielded is resumed only by the same Tokio worker. If that worker is blocked, a call
+    /// from another thread moves the task to a free one.
     pub fn wake(&self) {
         let task = self.lock().task.clone();
         task.into_iter().for_each(Waker::wake);
@@ -183,7 +184,8 @@ impl<H: Host> Inbox<H> {
         }
     }
 
-    /// Ready when input is queued, other than what `deferred` selects. Otherwise the next such input wakes the task.
+    /// Ready when input is queued, other than what `deferred` selects. Otherwise the next such input wakes
+    /// the task.
     pub(crate) fn poll_ready(&self, cx: &mut Context<'_>, deferred: Option<u64>) -> Poll<()> {
         let mut queues = self.lock();
         queues.task.get_or_insert_with(|| cx.waker().clone());

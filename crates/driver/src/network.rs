@@ -17,9 +17,10 @@ use crate::{Host, Inbox};
 
 /// One protocol on a transport. It receives until it is dropped.
 ///
-/// The callbacks run on the transport's tasks and must not block. The transport owns them, so they must not own the
-/// transport. A callback's error means that the body cannot be decoded. Such input, and each oversized message, is
-/// counted and logged whenever the count reaches a power of two, so that a peer cannot flood the log.
+/// The callbacks run on the transport's tasks and must not block. The transport owns them, so they must not
+/// own the transport. A callback's error means that the body cannot be decoded. Such input, and each
+/// oversized message, is counted and logged whenever the count reaches a power of two, so that a peer cannot
+/// flood the log.
 ///
 /// Each constructor fails if the transport is shut down, or if the protocol is already registered.
 pub struct Network {
@@ -33,8 +34,8 @@ pub struct Network {
 }
 
 impl Network {
-    /// Decodes each one-way message and [delivers](Inbox::deliver) it. A full inbox loses it, as the network may.
-    /// The network is [attached](Self::attach) to the inbox.
+    /// Decodes each one-way message and [delivers](Inbox::deliver) it. A full inbox loses it, as the network
+    /// may. The network is [attached](Self::attach) to the inbox.
     pub fn to_inbox<H: Host, E: Display>(
         transport: Arc<dyn Transport>,
         protocol: ProtocolId,
@@ -88,7 +89,8 @@ impl Network {
         )
     }
 
-    /// Like [`serve_clients`](Self::serve_clients), for futures that never block, and so [need no task](Handler::needs_task).
+    /// Like [`serve_clients`](Self::serve_clients), for futures that never block, and so
+    /// [need no task](Handler::needs_task).
     pub fn serve_clients_without_tasks<E: Display, F: Future<Output = Result<Body, Status>> + Send>(
         transport: Arc<dyn Transport>,
         protocol: ProtocolId,
@@ -135,7 +137,8 @@ impl Network {
     /// Makes the [`health`](crate::Driver::health) of this inbox's driver fail, and its handle stop, once the
     /// transport has shut down. It replaces any network that was attached before.
     ///
-    /// The shutdown is noticed when the transport drops its handlers, or else at the next [`send`](Self::send).
+    /// The shutdown is noticed when the transport drops its handlers, or else at the next
+    /// [`send`](Self::send).
     pub fn attach<H: Host>(&self, inbox: &Inbox<H>) {
         inbox.follow_transport(self.is_closed.subscribe());
     }

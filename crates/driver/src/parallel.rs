@@ -3,7 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
-/// Calls `work` once for each item, on up to `threads` threads that include the caller's. It returns when all calls have ended.
+/// Calls `work` once for each item, on up to `threads` threads that include the caller's. It returns when all
+/// calls have ended.
 pub fn run_on_threads<T: Send>(threads: usize, items: Vec<T>, work: impl Fn(T) + Sync) {
     let helpers = threads.min(items.len()).saturating_sub(1);
     let items = Mutex::new(items.into_iter());

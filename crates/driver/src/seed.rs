@@ -1,8 +1,8 @@
-//! Finds the processes behind a seed, and decides whether they may form a new cluster. Raft and the quorum store share
-//! it. It is not part of the public API.
+//! Finds the processes behind a seed, and decides whether they may form a new cluster. Raft and the quorum
+//! store share it. It is not part of the public API.
 //!
-//! Each listed process must answer and be empty. The caller must then make sure that all of them have found the same
-//! members, because a name can gain addresses between two searches.
+//! Each listed process must answer and be empty. The caller must then make sure that all of them have found
+//! the same members, because a name can gain addresses between two searches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -57,8 +57,8 @@ pub enum Obstacle {
     OtherView(NodeId),
 }
 
-/// The addresses that the seed has had recently, each with the time at which it was last listed, and whether its name had
-/// addresses of both IP versions then.
+/// The addresses that the seed has had recently, each with the time at which it was last listed, and whether
+/// its name had addresses of both IP versions then.
 #[derive(Debug, Default)]
 pub struct Listed(BTreeMap<String, (Instant, bool)>);
 
@@ -124,8 +124,8 @@ pub fn require_dial(transport: &dyn Transport) -> Result<(), MissingDial> {
 
 /// Connects to an address, and has `introduce` ask the node there.
 ///
-/// Some networks refuse to connect a node to itself. So the address that this node advertises is its own, unless another
-/// process answers there.
+/// Some networks refuse to connect a node to itself. So the address that this node advertises is its own,
+/// unless another process answers there.
 pub async fn meet<I, E: ToString, F: Future<Output = Result<I, E>>>(
     transport: &dyn Transport,
     address: &str,
@@ -167,7 +167,8 @@ impl<I: Introduction> Findings<I> {
         })
     }
 
-    /// The first listed address that leads to this process, and preferably one that does so from other hosts too.
+    /// The first listed address that leads to this process, and preferably one that does so from other hosts
+    /// too.
     ///
     /// A host's own name often resolves to a loopback address on that host only. The result is then the name.
     pub fn own_address(&self) -> Option<&String> {

@@ -1,7 +1,7 @@
 //! Seeded replacements for the operating system's randomness and wall clock, on the thread of a simulation.
 //!
-//! `quorate_sim::driver` enters a simulation for each run. Code that asks here first then replays from a seed without
-//! any special configuration.
+//! `quorate_sim::driver` enters a simulation for each run. Code that asks here first then replays from a seed
+//! without any special configuration.
 //!
 //! ```
 //! use quorate_driver::simulation;
@@ -45,7 +45,8 @@ struct Simulation {
     stall: Option<DiskStall>,
 }
 
-/// Stalls the storage of simulated drivers. A blocked thread would keep the run from replaying. Clones share the switch.
+/// Stalls the storage of simulated drivers. A blocked thread would keep the run from replaying. Clones share
+/// the switch.
 #[derive(Clone, Debug, Default)]
 pub struct DiskStall(Arc<DiskFaults>);
 
@@ -56,7 +57,8 @@ struct DiskFaults {
 }
 
 impl DiskStall {
-    /// Awaits `start`. In a simulation, the drivers that it starts follow this switch, unless their storage runs on a thread.
+    /// Awaits `start`. In a simulation, the drivers that it starts follow this switch, unless their storage
+    /// runs on a thread.
     pub async fn scope<F: Future>(&self, start: F) -> F::Output {
         let mut start = pin!(start);
         poll_fn(|cx| {
@@ -135,7 +137,8 @@ pub fn random() -> Option<u64> {
     with(|simulation| simulation.rng.next_u64())
 }
 
-/// The simulated wall clock, or `None` outside a simulation. It starts at 2030-01-01 00:00 UTC and follows Tokio's clock.
+/// The simulated wall clock, or `None` outside a simulation. It starts at 2030-01-01 00:00 UTC and follows
+/// Tokio's clock.
 pub fn wall_clock() -> Option<SystemTime> {
     with(|simulation| SystemTime::UNIX_EPOCH + START + simulation.began.elapsed())
 }

@@ -15,8 +15,8 @@ use crate::{Host, Inbox, StopReason};
 
 /// Runs a host's storage jobs in batches, so that writes can share a sync (group commit).
 ///
-/// A blocking storage occupies a thread of Tokio's blocking pool only while it has jobs. Jobs submitted during a
-/// batch form the next one. `()` is the storage of a host that has no jobs.
+/// A blocking storage occupies a thread of Tokio's blocking pool only while it has jobs. Jobs submitted
+/// during a batch form the next one. `()` is the storage of a host that has no jobs.
 ///
 /// ```
 /// use std::{fs::File, io::{self, Write}, sync::Arc};
@@ -64,12 +64,14 @@ pub trait Storage<H: Host>: Send + 'static {
 
     /// Whether `run` may block. The default is `true`. The driver asks once, at its start.
     ///
-    /// A storage that does not block runs on the driver's task, and its completions are handled in the same turn.
+    /// A storage that does not block runs on the driver's task, and its completions are handled in the same
+    /// turn.
     fn blocks(&self) -> bool {
         true
     }
 
-    /// The writer that should [stage](Self::stage) this job. Return `None`, the default, for a job that may take long.
+    /// The writer that should [stage](Self::stage) this job. Return `None`, the default, for a job that may
+    /// take long.
     #[cfg(feature = "shared-writer")]
     fn shared_writer(&self, _job: &H::Job) -> Option<&crate::SharedWriter> {
         None

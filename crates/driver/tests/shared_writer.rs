@@ -7,8 +7,8 @@ use tokio::sync::oneshot;
 
 use crate::probe::{Input, Log, ProbeHost, send, start_on, turn};
 
-/// The job "wait", which is shared, and the job "slow", which is not, signal on the first channel and then block on
-/// the second.
+/// The job "wait", which is shared, and the job "slow", which is not, signal on the first channel and then
+/// block on the second.
 type Gate = (oneshot::Sender<()>, mpsc::Receiver<()>);
 
 #[derive(Clone, Default)]

@@ -1,11 +1,12 @@
-//! Compares the detectors on five synthetic traces and any recorded ones. Prints their quality of service at 100, 10
-//! and 1 false positives per hour, and plots false positives against detection time as SVG.
+//! Compares the detectors on five synthetic traces and any recorded ones. Prints their quality of service at
+//! 100, 10 and 1 false positives per hour, and plots false positives against detection time as SVG.
 //!
 //! `cargo run --release -p quorate-failure-detector --example detector_curves -- [--trace FILE]... [BEATS [SEED [SVG]]]`
 //!
 //! The defaults are 200000 heartbeats, seed 1 and `target/detector_curves.svg`. They reproduce
-//! `docs/detector_curves.svg`; the small version uses 5000 heartbeats. A rate is skipped if it allows fewer than five
-//! false positives in the calibration half. Recorded traces are also scored in full at each detector's usual threshold.
+//! `docs/detector_curves.svg`; the small version uses 5000 heartbeats. A rate is skipped if it allows fewer
+//! than five false positives in the calibration half. Recorded traces are also scored in full at each
+//! detector's usual threshold.
 
 #![warn(deprecated_in_future)]
 

@@ -8,17 +8,18 @@ use crate::{Aim, Beat, Config, Detector, Error, Phi, PhiConfig};
 
 /// A phi accrual failure detector for one peer, on [`Instant`], like Akka's `PhiAccrualFailureDetector`.
 ///
-/// Call [`heartbeat`](Self::heartbeat) when the peer is heard from, and ask [`is_available`](Self::is_available) or
-/// [`phi`](Self::phi) at any time. The `_at` methods take the time, for tests and other clocks.
+/// Call [`heartbeat`](Self::heartbeat) when the peer is heard from, and ask
+/// [`is_available`](Self::is_available) or [`phi`](Self::phi) at any time. The `_at` methods take the time,
+/// for tests and other clocks.
 ///
-/// The defaults are [Akka's](PhiConfig::akka): a threshold of 8, a 3 s acceptable pause and a 100 ms minimum deviation.
-/// A peer that beats once a second is unavailable after about 4.5 s of silence. An outage is not sampled, so it does
-/// not slow later detections. Unlike in Akka, three late heartbeats in a row restart the history at their pace, so a
-/// slower peer is not suspected forever. Ten in a row at more than twice that pace restart it again, so a peer that was
-/// restarted several times is not trusted for too long afterwards.
+/// The defaults are [Akka's](PhiConfig::akka): a threshold of 8, a 3 s acceptable pause and a 100 ms minimum
+/// deviation. A peer that beats once a second is unavailable after about 4.5 s of silence. An outage is not
+/// sampled, so it does not slow later detections. Unlike in Akka, three late heartbeats in a row restart the
+/// history at their pace, so a slower peer is not suspected forever. Ten in a row at more than twice that
+/// pace restart it again, so a peer that was restarted several times is not trusted for too long afterwards.
 ///
-/// A pause of the local process counts as silence of the peer. Use a [`Monitor`](crate::Monitor) to discount pauses and
-/// to handle duplicates and restarts.
+/// A pause of the local process counts as silence of the peer. Use a [`Monitor`](crate::Monitor) to discount
+/// pauses and to handle duplicates and restarts.
 ///
 /// ```
 /// use std::time::{Duration, Instant};

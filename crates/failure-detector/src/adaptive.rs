@@ -1,7 +1,9 @@
-//! The default detector: it runs several predictors of the next heartbeat, and follows the one that waits least.
+//! The default detector: it runs several predictors of the next heartbeat, and follows the one that waits
+//! least.
 //!
-//! `statistics` summarizes the arrivals, and derives each predictor's estimate. A `predictor` keeps its errors in a `histogram`, whose
-//! quantile at the target false positive rate is that predictor's safety margin. All times are in nanoseconds.
+//! `statistics` summarizes the arrivals, and derives each predictor's estimate. A `predictor` keeps its
+//! errors in a `histogram`, whose quantile at the target false positive rate is that predictor's safety
+//! margin. All times are in nanoseconds.
 
 mod histogram;
 mod predictor;
@@ -20,18 +22,19 @@ use crate::monitor::SAMPLED_SILENCE_INTERVALS;
 
 /// A self-tuning failure detector that targets a false positive rate. This is the default detector.
 ///
-/// It runs nine predictors of the next arrival, modelled on the classical detectors, and keeps a histogram of each
-/// one's errors. The histogram gives the safety margin needed for the target rate. The predictor with the lowest mean
-/// detection time sets the deadline. Its wait is capped at 1.5 times the equivalent fixed timeout, because some
-/// predictors overreact for about 100 heartbeats after a pause.
+/// It runs nine predictors of the next arrival, modelled on the classical detectors, and keeps a histogram of
+/// each one's errors. The histogram gives the safety margin needed for the target rate. The predictor with
+/// the lowest mean detection time sets the deadline. Its wait is capped at 1.5 times the equivalent fixed
+/// timeout, because some predictors overreact for about 100 heartbeats after a pause.
 ///
-/// The threshold is an empirical φ: -log₁₀ of the false positives per heartbeat. At ten heartbeats per second, φ = 3.56
-/// targets ten false positives per hour. Beyond the twelve largest errors, the tail is extrapolated as a power law,
-/// heavier when data is scarce. The target is adjusted by the difference between observed and allowed false positives.
-/// During warm-up the detector also tolerates a [pause](Self::with_pause).
+/// The threshold is an empirical φ: -log₁₀ of the false positives per heartbeat. At ten heartbeats per
+/// second, φ = 3.56 targets ten false positives per hour. Beyond the twelve largest errors, the tail is
+/// extrapolated as a power law, heavier when data is scarce. The target is adjusted by the difference between
+/// observed and allowed false positives. During warm-up the detector also tolerates a
+/// [pause](Self::with_pause).
 ///
-/// It uses about 9 kB per peer. History decays over the time in which 64 false positives are allowed, so the detector
-/// adapts quickly to a worse network and slowly to a better one.
+/// It uses about 9 kB per peer. History decays over the time in which 64 false positives are allowed, so the
+/// detector adapts quickly to a worse network and slowly to a better one.
 ///
 /// ```
 /// use std::time::Duration;
@@ -76,7 +79,8 @@ pub struct Adaptive {
 }
 
 impl Adaptive {
-    /// Creates a detector for heartbeats sent every `interval`, with the threshold `level` clamped to 0.1..=9.
+    /// Creates a detector for heartbeats sent every `interval`, with the threshold `level` clamped to
+    /// 0.1..=9.
     pub fn new(interval: Duration, level: f64) -> Self {
         let interval = nanos(interval).max(1) as f64;
         let level = if level.is_nan() { LEVEL_MAX } else { level.clamp(LEVEL_MIN, LEVEL_MAX) };
@@ -110,8 +114,8 @@ impl Adaptive {
         self
     }
 
-    /// Caps the wait for a heartbeat. The default is one minute or ten intervals, whichever is longer. It must exceed
-    /// the interval, or the peer is suspected before each heartbeat.
+    /// Caps the wait for a heartbeat. The default is one minute or ten intervals, whichever is longer. It
+    /// must exceed the interval, or the peer is suspected before each heartbeat.
     #[must_use]
     pub fn with_detection_max(mut self, detection_max: Duration) -> Self {
         self.detection_max = nanos(detection_max) as f64;
@@ -144,8 +148,8 @@ impl Adaptive {
         self.allowed * correction.clamp(0.1, 2.0)
     }
 
-    /// The threshold minus this predictor's φ at `score`. Accounts for the feedback correction and for samples since
-    /// the last selection.
+    /// The threshold minus this predictor's φ at `score`. Accounts for the feedback correction and for
+    /// samples since the last selection.
     fn offset(&self, predictor: usize, score: f64) -> f64 {
         self.level - raw_phi(self.predictors[predictor].tail_at(score))
     }
@@ -154,7 +158,8 @@ impl Adaptive {
         raw_phi(self.predictors[predictor].tail(silence)) + self.offset(predictor, score)
     }
 
-    /// The score at which a predictor reaches `level`, given the `score` at which it reaches the detector's own threshold.
+    /// The score at which a predictor reaches `level`, given the `score` at which it reaches the detector's
+    /// own threshold.
     fn score_at(&self, predictor: usize, score: f64, level: f64) -> f64 {
         self.predictors[predictor].score(libm::pow(10.0, self.offset(predictor, score) - level))
     }
@@ -167,8 +172,8 @@ impl Adaptive {
         self.statistics.mean() + self.pause * (PAUSE_BEATS / self.intervals.max(1) as f64).min(1.0)
     }
 
-    /// The chosen predictor's wait, capped relative to the fixed timeout. That timeout also meets the target rate and
-    /// does not overreact to a recent pause.
+    /// The chosen predictor's wait, capped relative to the fixed timeout. That timeout also meets the target
+    /// rate and does not overreact to a recent pause.
     fn wait(&self, score: f64, fixed_score: f64) -> f64 {
         let longest = self.predictors[FIXED].wait(fixed_score) * FIXED_WAIT_FACTOR_MAX;
         self.predictors[self.chosen]
@@ -179,7 +184,8 @@ impl Adaptive {
     }
 
     fn learn(&mut self, gap: f64) {
-        // With suppression, all long gaps are sampled but only a few normal ones, so long gaps get less weight.
+        // With suppression, all long gaps are sampled but only a few normal ones, so long gaps get less
+        // weight.
         let suppressed = std::mem::take(&mut self.suppressed);
         let weight = if gap > SAMPLED_SILENCE_INTERVALS * self.statistics.mean() {
             1.0 / (1.0 + suppressed as f64)
@@ -228,8 +234,8 @@ impl Detector for Adaptive {
         }
     }
 
-    /// The empirical φ of the chosen predictor, or of the fixed timeout that caps it. Zero within the warm-up pause,
-    /// and `f64::MAX` from the maximum wait onwards.
+    /// The empirical φ of the chosen predictor, or of the fixed timeout that caps it. Zero within the warm-up
+    /// pause, and `f64::MAX` from the maximum wait onwards.
     fn suspicion(&self, now: Time) -> f64 {
         let Some(last) = self.last else { return f64::NEG_INFINITY };
         let silence = elapsed(last, now);
@@ -277,7 +283,8 @@ const HORIZON_MIN: f64 = 16_384.0;
 const HORIZON_MAX: f64 = 4e6;
 /// The discount on the current predictor's cost.
 const HYSTERESIS: f64 = 0.98;
-/// The longest wait, as a multiple of the fixed timeout's. A factor of 1 does slightly worse on a network whose jitter shifts.
+/// The longest wait, as a multiple of the fixed timeout's. A factor of 1 does slightly worse on a network
+/// whose jitter shifts.
 const FIXED_WAIT_FACTOR_MAX: f64 = 1.5;
 const CHOICE_BEATS: u64 = 64;
 /// About how many false positives above or below the budget halve or double the target.

@@ -1,4 +1,5 @@
-//! The detectors of the literature other than phi accrual: a fixed timeout, Chen's, Bertier's, and a multiple of the longest interval.
+//! The detectors of the literature other than phi accrual: a fixed timeout, Chen's, Bertier's, and a multiple
+//! of the longest interval.
 
 use std::time::Duration;
 
@@ -54,8 +55,9 @@ impl Detector for Fixed {
 
 /// Chen's detector with estimated arrival times (NFD-E; Chen, Toueg and Aguilera 2002).
 ///
-/// Suspicion is the number of seconds by which the next heartbeat is overdue. The threshold is the paper's safety
-/// margin α. The sender must keep a fixed schedule, so that one late heartbeat does not delay the next.
+/// Suspicion is the number of seconds by which the next heartbeat is overdue. The threshold is the paper's
+/// safety margin α. The sender must keep a fixed schedule, so that one late heartbeat does not delay the
+/// next.
 ///
 /// ```
 /// use std::time::Duration;
@@ -81,8 +83,8 @@ pub struct Chen {
 }
 
 impl Chen {
-    /// Creates a detector for heartbeats sent every `interval` that averages the last `window` arrivals. `window` is
-    /// clamped to 1..=65,536 and costs 8 bytes per entry. The paper uses 1,000.
+    /// Creates a detector for heartbeats sent every `interval` that averages the last `window` arrivals.
+    /// `window` is clamped to 1..=65,536 and costs 8 bytes per entry. The paper uses 1,000.
     pub fn new(interval: Duration, window: usize) -> Self {
         Self {
             long: Schedule::new(interval, window),
@@ -95,8 +97,8 @@ impl Chen {
 
     /// Creates the two-window variant (Tomsic, Sens, Garcia, Arantes and Sopena 2015).
     ///
-    /// It takes the later of two estimates, from the last heartbeat and from the last `window`. It therefore adapts
-    /// immediately when latency rises and slowly when it falls.
+    /// It takes the later of two estimates, from the last heartbeat and from the last `window`. It therefore
+    /// adapts immediately when latency rises and slowly when it falls.
     pub fn two_window(interval: Duration, window: usize) -> Self {
         Self { short: Some(Schedule::new(interval, 1)), ..Self::new(interval, window) }
     }
@@ -139,10 +141,11 @@ impl Detector for Chen {
     }
 }
 
-/// Bertier's detector (Bertier, Marin and Sens, DSN 2002): Chen's arrival estimate with a dynamic safety margin.
+/// Bertier's detector (Bertier, Marin and Sens, DSN 2002): Chen's arrival estimate with a dynamic safety
+/// margin.
 ///
-/// The margin tracks the estimation error as TCP's retransmission timer does. Suspicion is measured in multiples of the
-/// error's variation. The threshold is the paper's φ, which it sets to 4.
+/// The margin tracks the estimation error as TCP's retransmission timer does. Suspicion is measured in
+/// multiples of the error's variation. The threshold is the paper's φ, which it sets to 4.
 ///
 /// ```
 /// use std::time::Duration;
@@ -239,8 +242,8 @@ pub struct Longest {
 }
 
 impl Longest {
-    /// Creates a detector over the last `window` intervals (clamped to 1..=65,536). It assumes `first_interval` until
-    /// it has a sample.
+    /// Creates a detector over the last `window` intervals (clamped to 1..=65,536). It assumes
+    /// `first_interval` until it has a sample.
     pub fn new(first_interval: Duration, window: usize) -> Self {
         Self { intervals: SlidingMax::new(window), last: None, first: nanos(first_interval).max(1) }
     }

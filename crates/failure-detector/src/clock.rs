@@ -8,14 +8,15 @@ use tokio::time::Instant;
 
 use crate::detector::nanos;
 
-/// The driver's clock: Tokio's, which tests can pause, plus time spent in system suspend. Tokio's clock excludes that
-/// time on Linux and Apple systems.
+/// The driver's clock: Tokio's, which tests can pause, plus time spent in system suspend. Tokio's clock
+/// excludes that time on Linux and Apple systems.
 pub(crate) struct Clock {
     start: Instant,
     suspend: SuspendClock,
     /// Nanoseconds of system suspend detected so far.
     suspended_nanos: AtomicU64,
-    /// The time that Tokio's clock has not counted: system suspend, and the pauses that the user has reported.
+    /// The time that Tokio's clock has not counted: system suspend, and the pauses that the user has
+    /// reported.
     missed_nanos: AtomicU64,
 }
 
@@ -62,8 +63,8 @@ impl SuspendClock {
         Self { start: Self::read(), std }
     }
 
-    /// Time spent suspended. The read order is the reverse of `start`, so that preemption between the two reads is not
-    /// mistaken for suspend.
+    /// Time spent suspended. The read order is the reverse of `start`, so that preemption between the two
+    /// reads is not mistaken for suspend.
     fn suspended(&self) -> Duration {
         let with_suspend = Self::read().saturating_sub(self.start);
         with_suspend.saturating_sub(self.std.elapsed())

@@ -11,8 +11,8 @@ use crate::{Adaptive, AnyDetector, Beat, Custom, Detector, Error, Method, Phi, P
 
 /// Failure detector settings: a target false positive rate or a maximum detection time.
 ///
-/// Choose one of the two, and [`Quality`](crate::Quality) reports both as observed. The [`choosing`](crate::manual::choosing)
-/// guide explains the trade-off.
+/// Choose one of the two, and [`Quality`](crate::Quality) reports both as observed. The
+/// [`choosing`](crate::manual::choosing) guide explains the trade-off.
 ///
 /// ```
 /// use std::time::Duration;
@@ -30,37 +30,39 @@ use crate::{Adaptive, AnyDetector, Beat, Custom, Detector, Error, Method, Phi, P
     serde(default, deny_unknown_fields)
 )]
 pub struct Config {
-    /// The heartbeat interval, from 1 ms to 1 hour. Default: 1 s. It must be the same on all nodes. Detection takes at
-    /// least one interval. Halving it doubles the traffic, which is about 60 bytes per heartbeat and peer.
+    /// The heartbeat interval, from 1 ms to 1 hour. Default: 1 s. It must be the same on all nodes. Detection
+    /// takes at least one interval. Halving it doubles the traffic, which is about 60 bytes per heartbeat and
+    /// peer.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub interval: Duration,
     /// The detection target. Default: one false positive per peer per hour.
     pub aim: Aim,
-    /// How long to wait for a newly watched peer's first heartbeat, at least `interval`. Default: 10 s, which lets
-    /// nodes that start together connect. [`every`](Self::every) raises it to three intervals, and
+    /// How long to wait for a newly watched peer's first heartbeat, at least `interval`. Default: 10 s, which
+    /// lets nodes that start together connect. [`every`](Self::every) raises it to three intervals, and
     /// [`for_detection_within`](Self::for_detection_within) to the detection time.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub first_wait: Duration,
-    /// The maximum wait for a heartbeat, above `interval`. Default: 60 s; [`every`](Self::every) raises it to five
-    /// intervals. It bounds detection time even after a bad history, such as a long partition.
+    /// The maximum wait for a heartbeat, above `interval`. Default: 60 s; [`every`](Self::every) raises it to
+    /// five intervals. It bounds detection time even after a bad history, such as a long partition.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub detection_max: Duration,
-    /// The peer pause (garbage collection, VM migration) that [`Adaptive`] tolerates during warm-up. Default: 3 s.
-    /// After 300 heartbeats it shrinks in inverse proportion to their count. It ends when the history is long enough to
-    /// expect one false positive. It is also the acceptable pause of the [Akka preset](Aim::Phi).
+    /// The peer pause (garbage collection, VM migration) that [`Adaptive`] tolerates during warm-up. Default:
+    /// 3 s. After 300 heartbeats it shrinks in inverse proportion to their count. It ends when the history is
+    /// long enough to expect one false positive. It is also the acceptable pause of the
+    /// [Akka preset](Aim::Phi).
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub pause: Duration,
-    /// The minimum safety margin added to the interval, capped by `detection_max`. Default: 5 ms, which covers normal
-    /// timer and scheduler delay. Without it, a very regular network would spend the false positive budget to save a
-    /// few milliseconds. Applies only to [`Aim::MistakesPerHour`].
+    /// The minimum safety margin added to the interval, capped by `detection_max`. Default: 5 ms, which
+    /// covers normal timer and scheduler delay. Without it, a very regular network would spend the false
+    /// positive budget to save a few milliseconds. Applies only to [`Aim::MistakesPerHour`].
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub margin_min: Duration,
-    /// How late this process may wake before it treats the delay as a local pause, above zero. Default: 250 ms. Capped
-    /// at half the interval or 5 ms, whichever is longer.
+    /// How late this process may wake before it treats the delay as a local pause, above zero. Default: 250
+    /// ms. Capped at half the interval or 5 ms, whichever is longer.
     ///
-    /// A local pause restarts the wait for each peer (see [`Monitor::skip`](crate::Monitor::skip)), so too small a
-    /// value slows detection on a busy machine. A shorter stall above 2 ms postpones suspicion once by its own length,
-    /// so that queued heartbeats can be read.
+    /// A local pause restarts the wait for each peer (see [`Monitor::skip`](crate::Monitor::skip)), so too
+    /// small a value slows detection on a busy machine. A shorter stall above 2 ms postpones suspicion once
+    /// by its own length, so that queued heartbeats can be read.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub local_pause: Duration,
     /// The maximum number of watched peers, from 1 to 1,000,000. Default: 10,000. Each uses about 10 kB.
@@ -87,17 +89,18 @@ pub struct Config {
 #[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]
 #[non_exhaustive]
 pub enum Aim {
-    /// A long-run target for false positives per peer per hour, met by [`Adaptive`]. Must be above zero and at most the
-    /// number of heartbeats per hour. The lowest effective rate is one per billion heartbeats.
+    /// A long-run target for false positives per peer per hour, met by [`Adaptive`]. Must be above zero and
+    /// at most the number of heartbeats per hour. The lowest effective rate is one per billion heartbeats.
     MistakesPerHour(f64),
-    /// A fixed timeout from the arrival of the last heartbeat. A crash is suspected within this time plus that
-    /// heartbeat's network delay.
+    /// A fixed timeout from the arrival of the last heartbeat. A crash is suspected within this time plus
+    /// that heartbeat's network delay.
     DetectWithin(#[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))] Duration),
     /// A built-in algorithm and a suspicion threshold in its unit.
     Level(Method, f64),
     /// Phi accrual with explicit settings and a φ threshold, such as `Aim::Phi(PhiConfig::akka(), 8.0)`.
     ///
-    /// Fields that have a preset's value follow the rest of the configuration. Other values are used as given.
+    /// Fields that have a preset's value follow the rest of the configuration. Other values are used as
+    /// given.
     ///
     /// | Field | Preset value | Becomes |
     /// |---|---|---|
@@ -107,8 +110,8 @@ pub enum Aim {
     /// | `pause` | 3 s, logistic model (Akka) | [`Config::pause`] |
     /// | `phi_max` | 8, logistic model (Akka) | the threshold |
     Phi(PhiConfig, f64),
-    /// A factory for a [`Custom`] detector, and a suspicion threshold in its unit. The factory receives the heartbeat
-    /// interval. It is called for each new peer and after each peer restart. It has no serde form.
+    /// A factory for a [`Custom`] detector, and a suspicion threshold in its unit. The factory receives the
+    /// heartbeat interval. It is called for each new peer and after each peer restart. It has no serde form.
     #[cfg_attr(feature = "serde", serde(skip))]
     Custom(fn(Duration) -> Box<dyn Custom>, f64),
 }
@@ -155,8 +158,8 @@ impl Config {
         Self::for_false_positives_per_hour(mistakes)
     }
 
-    /// Suspects a peer `time` after its last heartbeat. Sets the interval to `time / 5`, so that a false positive takes
-    /// several lost heartbeats.
+    /// Suspects a peer `time` after its last heartbeat. Sets the interval to `time / 5`, so that a false
+    /// positive takes several lost heartbeats.
     ///
     /// ```
     /// use std::time::Duration;
@@ -181,8 +184,8 @@ impl Config {
     /// Sets the heartbeat interval and adjusts the fields that depend on it.
     ///
     /// `first_wait` becomes at least three intervals and `local_pause` at most half an interval (or 5 ms).
-    /// `detection_max` becomes at least five intervals, except with [`Aim::DetectWithin`]. The presets in an [`Aim::Phi`]
-    /// follow the interval.
+    /// `detection_max` becomes at least five intervals, except with [`Aim::DetectWithin`]. The presets in an
+    /// [`Aim::Phi`] follow the interval.
     #[doc(alias("heartbeat interval"))]
     #[must_use]
     pub fn every(mut self, interval: Duration) -> Self {
@@ -195,8 +198,8 @@ impl Config {
         self
     }
 
-    /// Checks the fields, including those of a [`PhiConfig`], and that a built-in algorithm would not keep suspecting a
-    /// punctual peer.
+    /// Checks the fields, including those of a [`PhiConfig`], and that a built-in algorithm would not keep
+    /// suspecting a punctual peer.
     ///
     /// # Errors
     ///
@@ -205,7 +208,8 @@ impl Config {
         self.check_rules(|field, _, reason| Error::Config { field, reason })
     }
 
-    /// Applies the rules in order. `reject` gets the field, value and requirement of the first that is broken.
+    /// Applies the rules in order. `reject` gets the field, value and requirement of the first that is
+    /// broken.
     fn check_rules<E>(&self, reject: fn(&'static str, &dyn Debug, &'static str) -> E) -> Result<(), E> {
         let check = |holds: bool, field, value: &dyn Debug, reason| match holds {
             true => Ok(()),
@@ -266,8 +270,8 @@ impl Config {
         }
     }
 
-    /// Whether the detector, once warmed up, waits for longer than an interval. The algorithms that are not tried add a
-    /// margin to the interval at any threshold.
+    /// Whether the detector, once warmed up, waits for longer than an interval. The algorithms that are not
+    /// tried add a margin to the interval at any threshold.
     fn trusts_punctual_peer(&self) -> bool {
         use Method::{Exponential, Fixed, Longest, Phi};
         if !matches!(self.aim, Aim::Phi(..) | Aim::Level(Fixed | Phi | Exponential | Longest, _)) {
@@ -302,7 +306,8 @@ impl Config {
         }
     }
 
-    /// How long before it is due a heartbeat may be sent: the next one has to come before the longest wait is over.
+    /// How long before it is due a heartbeat may be sent: the next one has to come before the longest wait is
+    /// over.
     pub(crate) fn early_max(&self) -> Duration {
         (self.interval / EARLY_DIVISOR).min(self.wait_max().saturating_sub(self.interval) / 2)
     }
@@ -312,13 +317,15 @@ impl Config {
         matches!(self.aim, Aim::DetectWithin(_) | Aim::Level(Method::Fixed, _))
     }
 
-    /// How late this process may be woken. On a good network a deadline lies little more than an interval after the
-    /// last heartbeat, so a longer pause that isn't seen could be taken for the silence of every peer.
+    /// How late this process may be woken. On a good network a deadline lies little more than an interval
+    /// after the last heartbeat, so a longer pause that isn't seen could be taken for the silence of every
+    /// peer.
     pub(crate) fn local_pause_max(&self) -> Duration {
         self.local_pause.min(half_interval(self.interval))
     }
 
-    /// The threshold φ for `rate` false positives per hour at this interval, within the range that [`Adaptive`] supports.
+    /// The threshold φ for `rate` false positives per hour at this interval, within the range that
+    /// [`Adaptive`] supports.
     fn level(&self, rate: f64) -> f64 {
         libm::log10(self.beats_per_hour() / rate).clamp(0.1, 9.0)
     }

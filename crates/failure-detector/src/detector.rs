@@ -23,13 +23,13 @@ impl Beat {
 
 /// An accrual failure detection algorithm for one peer.
 ///
-/// [`suspicion`](Self::suspicion) grows with the time since the last heartbeat. [`deadline`](Self::deadline) is its
-/// inverse for a suspicion threshold (`level`), so a driver can set one timer instead of polling. Each detector defines
-/// its unit, such as seconds or φ.
+/// [`suspicion`](Self::suspicion) grows with the time since the last heartbeat. [`deadline`](Self::deadline)
+/// is its inverse for a suspicion threshold (`level`), so a driver can set one timer instead of polling. Each
+/// detector defines its unit, such as seconds or φ.
 ///
-/// Use a detector through a [`Monitor`](crate::Monitor), which handles duplicates, restarts, backward clock steps and
-/// local pauses. See [`Custom`] to plug in your own. An implementation may assume increasing times and sequence
-/// numbers, but must not panic on other input.
+/// Use a detector through a [`Monitor`](crate::Monitor), which handles duplicates, restarts, backward clock
+/// steps and local pauses. See [`Custom`] to plug in your own. An implementation may assume increasing times
+/// and sequence numbers, but must not panic on other input.
 ///
 /// ```
 /// use quorate_failure_detector::algorithm::{Beat, Detector, Fixed};
@@ -48,16 +48,16 @@ pub trait Detector {
     /// Records a heartbeat in amortised O(1).
     fn heartbeat(&mut self, beat: Beat);
 
-    /// The suspicion level at `now`, in the detector's unit. It must not be NaN or decrease between heartbeats.
-    /// Negative infinity means no suspicion, as before the first heartbeat.
+    /// The suspicion level at `now`, in the detector's unit. It must not be NaN or decrease between
+    /// heartbeats. Negative infinity means no suspicion, as before the first heartbeat.
     fn suspicion(&self, now: Time) -> f64;
 
-    /// The first time at which suspicion reaches `level` unless a heartbeat arrives. It is no earlier than the last
-    /// heartbeat. Returns `None` before the first heartbeat.
+    /// The first time at which suspicion reaches `level` unless a heartbeat arrives. It is no earlier than
+    /// the last heartbeat. Returns `None` before the first heartbeat.
     fn deadline(&self, level: f64) -> Option<Time>;
 
-    /// Discounts a local pause of length `by` from the current silence. Delays that the pause caused should not be
-    /// attributed to the peer.
+    /// Discounts a local pause of length `by` from the current silence. Delays that the pause caused should
+    /// not be attributed to the peer.
     fn skip(&mut self, by: Duration);
 }
 

@@ -30,17 +30,17 @@ pub const HEARTBEAT_PROTOCOL: ProtocolId = ProtocolId::new(0x0010);
 
 /// A heartbeat failure detector that runs on Tokio over any [`Transport`].
 ///
-/// One task and one timer serve all peers. Heartbeats go on the control lane, and only to watched peers, so **both
-/// nodes must watch each other** and use the same [`Config::interval`]. Use [`observe`](Self::observe) to let
-/// application traffic replace heartbeats.
+/// One task and one timer serve all peers. Heartbeats go on the control lane, and only to watched peers, so
+/// **both nodes must watch each other** and use the same [`Config::interval`]. Use [`observe`](Self::observe)
+/// to let application traffic replace heartbeats.
 ///
 /// # Shutdown
 ///
-/// Dropping the handle stops the heartbeats, so peers will suspect this node. They see a new detector on the same
-/// transport as a restart.
+/// Dropping the handle stops the heartbeats, so peers will suspect this node. They see a new detector on the
+/// same transport as a restart.
 ///
-/// It also stops on [`Handle::shutdown`], if a [`Custom`](crate::Custom) detector panics, or if the runtime shuts down.
-/// A stopped detector suspects no peer, ends its [`Events`] streams and returns `false` from
+/// It also stops on [`Handle::shutdown`], if a [`Custom`](crate::Custom) detector panics, or if the runtime
+/// shuts down. A stopped detector suspects no peer, ends its [`Events`] streams and returns `false` from
 /// [`is_running`](Self::is_running).
 ///
 /// # Example
@@ -98,8 +98,8 @@ impl FailureDetector {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for an invalid field, which also logs the values, or [`Error::Transport`] if the heartbeat
-    /// handler cannot be registered.
+    /// [`Error::Config`] for an invalid field, which also logs the values, or [`Error::Transport`] if the
+    /// heartbeat handler cannot be registered.
     ///
     /// # Panics
     ///
@@ -184,7 +184,8 @@ impl FailureDetector {
         self.shared.lock().watcher.peers().collect()
     }
 
-    /// Stops watching `node` and closes its [`follow`](Self::follow) channels. Returns whether it was watched.
+    /// Stops watching `node` and closes its [`follow`](Self::follow) channels. Returns whether it was
+    /// watched.
     #[doc(alias("unwatch"))]
     pub fn forget(&self, node: NodeId) -> bool {
         self.shared.forget(node)
@@ -192,16 +193,16 @@ impl FailureDetector {
 
     /// Wraps a transport so that application traffic proves liveness and suppresses heartbeats.
     ///
-    /// Each incoming message resets its sender's timeout. Outgoing control-lane messages and successful calls replace
-    /// heartbeats to peers that advertise that they count traffic. Other messages do not, because they can queue behind
-    /// bulk data. At most 14 of 16 heartbeats are suppressed, so that peers keep sampling the network. Unless the
-    /// timeout is fixed, suppression starts after 300 heartbeats.
+    /// Each incoming message resets its sender's timeout. Outgoing control-lane messages and successful calls
+    /// replace heartbeats to peers that advertise that they count traffic. Other messages do not, because
+    /// they can queue behind bulk data. At most 14 of 16 heartbeats are suppressed, so that peers keep
+    /// sampling the network. Unless the timeout is fixed, suppression starts after 300 heartbeats.
     ///
-    /// Use the wrapper for all protocols on all nodes. A peer that observes only some traffic can wrongly suspect this
-    /// node. It then asks for all heartbeats for 64 intervals, doubling that on each recurrence.
+    /// Use the wrapper for all protocols on all nodes. A peer that observes only some traffic can wrongly
+    /// suspect this node. It then asks for all heartbeats for 64 intervals, doubling that on each recurrence.
     ///
-    /// A message costs a map lookup under a read lock and an atomic load. The detector is updated about 16 times per
-    /// interval at most, per peer and direction.
+    /// A message costs a map lookup under a read lock and an atomic load. The detector is updated about 16
+    /// times per interval at most, per peer and direction.
     #[doc(alias("heartbeat suppression"))]
     pub fn observe(&self, transport: Arc<dyn Transport>) -> Observed {
         Observed::new(transport, self.shared.clone())
@@ -209,8 +210,8 @@ impl FailureDetector {
 
     /// Reports a pause during which the local clocks also stopped, so that peers are not suspected for it.
     ///
-    /// This is only needed when a virtual machine was paused or migrated. Process pauses and system suspend are
-    /// detected automatically. `by` is capped at one year.
+    /// This is only needed when a virtual machine was paused or migrated. Process pauses and system suspend
+    /// are detected automatically. `by` is capped at one year.
     #[doc(alias("VM pause", "stood_still"))]
     pub fn report_pause(&self, by: Duration) {
         self.shared.report_pause(by.min(PAUSE_MAX));
@@ -244,8 +245,8 @@ impl FailureDetector {
         self.shared.lock().watcher.monitor(node).map(|monitor| monitor.suspicion(now))
     }
 
-    /// Returns a 14-byte heartbeat to attach to a message that you send to `to` immediately, outside a [`Transport`].
-    /// It replaces the next scheduled heartbeat. Returns `None` if none is due soon.
+    /// Returns a 14-byte heartbeat to attach to a message that you send to `to` immediately, outside a
+    /// [`Transport`]. It replaces the next scheduled heartbeat. Returns `None` if none is due soon.
     pub fn piggyback(&self, to: NodeId) -> Option<Bytes> {
         let now = self.shared.now();
         self.shared.lock().watcher.piggyback(now, to).map(encode)
@@ -264,8 +265,9 @@ impl FailureDetector {
 #[cfg(feature = "trace")]
 #[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 impl FailureDetector {
-    /// Starts recording the peer's last `beats_max` heartbeats for replay, discarding any earlier recording. The limit
-    /// is capped at [`Trace::RECORDED_MAX`], and each heartbeat uses 32 bytes. Save the result with [`Trace::to_text`].
+    /// Starts recording the peer's last `beats_max` heartbeats for replay, discarding any earlier recording.
+    /// The limit is capped at [`Trace::RECORDED_MAX`], and each heartbeat uses 32 bytes. Save the result with
+    /// [`Trace::to_text`].
     ///
     /// # Errors
     ///
@@ -274,8 +276,8 @@ impl FailureDetector {
         self.shared.lock().watcher.record(node, beats_max)
     }
 
-    /// Returns a copy of the peer's recording, if one is active. Copying blocks heartbeat processing, for a few
-    /// milliseconds per million entries.
+    /// Returns a copy of the peer's recording, if one is active. Copying blocks heartbeat processing, for a
+    /// few milliseconds per million entries.
     pub fn recording(&self, node: NodeId) -> Option<Trace> {
         self.shared.lock().watcher.recording(node)
     }
@@ -286,8 +288,9 @@ impl FailureDetector {
     }
 }
 
-/// The detector is healthy while it runs on an open transport. Suspected peers do not affect its health.
-/// If the transport shuts down, this trait reports a stop, while the detector keeps running and comes to suspect its peers.
+/// The detector is healthy while it runs on an open transport. Suspected peers do not affect its health. If
+/// the transport shuts down, this trait reports a stop, while the detector keeps running and comes to suspect
+/// its peers.
 ///
 /// The inherent `status` and `watch` take a peer, so write `Handle::status(&detector)` for those below.
 impl Handle for FailureDetector {
@@ -347,8 +350,8 @@ pub struct Events(broadcast::Receiver<Event>);
 impl Events {
     /// Waits for the next event. Returns `None` after the detector has stopped.
     ///
-    /// A subscriber that falls more than 1,024 events behind loses the oldest and receives [`Event::Missed`]. Call
-    /// [`FailureDetector::peers`] to resynchronise.
+    /// A subscriber that falls more than 1,024 events behind loses the oldest and receives [`Event::Missed`].
+    /// Call [`FailureDetector::peers`] to resynchronise.
     ///
     /// # Cancel safety
     ///

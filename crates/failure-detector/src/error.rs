@@ -33,7 +33,8 @@ pub enum Error {
     /// The transport already has a handler for the heartbeat protocol, or was shut down.
     #[error("failure detector not started: {0}; it needs an open transport with no other heartbeat handler")]
     Transport(String),
-    /// The detector or its runtime was shut down, or a custom detector panicked. Drop the handle and start a new one.
+    /// The detector or its runtime was shut down, or a custom detector panicked. Drop the handle and start a
+    /// new one.
     #[error("the failure detector has stopped after a shutdown or panic; drop it and start a new one")]
     Stopped,
     /// A piggybacked heartbeat has the wrong length or an unknown version.

@@ -39,8 +39,8 @@ pub enum Input {
         /// When it arrived, no later than now.
         at: Time,
     },
-    /// An application message was sent and may replace a heartbeat. If it can queue behind other data, report it only
-    /// after the peer has answered.
+    /// An application message was sent and may replace a heartbeat. If it can queue behind other data, report
+    /// it only after the peer has answered.
     Sent {
         /// The recipient. Unwatched peers are ignored.
         to: NodeId,
@@ -74,7 +74,8 @@ pub enum Event {
     Suspected {
         /// The peer.
         node: NodeId,
-        /// The time since its last heartbeat or message, excluding local pauses. `None` if nothing has arrived.
+        /// The time since its last heartbeat or message, excluding local pauses. `None` if nothing has
+        /// arrived.
         silence: Option<Duration>,
         /// The detector's suspicion, in its unit.
         suspicion: f64,

@@ -8,13 +8,13 @@ use std::time::Duration;
 pub struct Heartbeat {
     /// The sequence number. It increases by one per interval, even if a heartbeat is suppressed.
     pub seq: u64,
-    /// Whether the sender counts the receiver's application traffic as liveness, so that the receiver may suppress
-    /// heartbeats.
+    /// Whether the sender counts the receiver's application traffic as liveness, so that the receiver may
+    /// suppress heartbeats.
     pub counts: bool,
     /// The heartbeat's position in the sender's schedule.
     pub place: Place,
-    /// How far ahead of schedule a piggybacked heartbeat was sent. The receiver adds this to the arrival time, so that
-    /// the next one does not seem late. Encoded in microseconds, up to 71 minutes.
+    /// How far ahead of schedule a piggybacked heartbeat was sent. The receiver adds this to the arrival
+    /// time, so that the next one does not seem late. Encoded in microseconds, up to 71 minutes.
     pub early: Duration,
 }
 
@@ -41,8 +41,8 @@ impl Heartbeat {
         Self { place, ..self }
     }
 
-    /// Encodes 14 bytes: version (1), flags (1), `seq` (8) and `early` in microseconds (4), little-endian. The
-    /// transport supplies the sender's node and boot IDs.
+    /// Encodes 14 bytes: version (1), flags (1), `seq` (8) and `early` in microseconds (4), little-endian.
+    /// The transport supplies the sender's node and boot IDs.
     pub const fn to_bytes(self) -> [u8; HEARTBEAT_BYTES] {
         let [a, b, c, d, e, f, g, h] = self.seq.to_le_bytes();
         let early = self.early.as_micros();
@@ -55,8 +55,8 @@ impl Heartbeat {
         [VERSION, place | if self.counts { COUNTS } else { 0 }, a, b, c, d, e, f, g, h, i, j, k, l]
     }
 
-    /// Decodes the output of [`to_bytes`](Self::to_bytes). Returns `None` for a wrong length or version, and ignores
-    /// unknown flags.
+    /// Decodes the output of [`to_bytes`](Self::to_bytes). Returns `None` for a wrong length or version, and
+    /// ignores unknown flags.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let ([VERSION, flags], rest) = bytes.split_first_chunk()? else { return None };
         let (seq, early) = rest.split_first_chunk()?;

@@ -81,8 +81,8 @@ impl Intervals {
     }
 }
 
-/// Converts a number below 2^126. The compiler's conversion is a function call. This one takes four instructions, and is exact enough
-/// for the square root.
+/// Converts a number below 2^126. The compiler's conversion is a function call. This one takes four
+/// instructions, and is exact enough for the square root.
 fn to_f64(number: u128) -> f64 {
     (number >> 63) as i64 as f64 * 9_223_372_036_854_775_808.0 + (number as i64 & i64::MAX) as f64
 }
@@ -119,8 +119,8 @@ impl SlidingMax {
 
 /// Filters out catch-up bursts, whose short gaps would shrink the timeout and cause false positives.
 ///
-/// A gap above two intervals creates a debt of the heartbeats that fit in it. Following gaps below a quarter of an
-/// interval repay the debt and are not sampled.
+/// A gap above two intervals creates a debt of the heartbeats that fit in it. Following gaps below a quarter
+/// of an interval repay the debt and are not sampled.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct BurstFilter {
     debt: u32,
@@ -151,7 +151,8 @@ impl BurstFilter {
     }
 }
 
-/// Identifies heartbeats queued during a local pause: the first one after it, and a burst of those due during it.
+/// Identifies heartbeats queued during a local pause: the first one after it, and a burst of those due during
+/// it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PauseBacklog {
     has_just_paused: bool,
@@ -164,7 +165,8 @@ impl PauseBacklog {
         *self = Self { has_just_paused: true, debt: beats_in(nanos(by) as f64 + interval, interval) };
     }
 
-    /// Whether the heartbeat that ended `gap` was queued. A peer's first heartbeat has no gap, and does not count as queued.
+    /// Whether the heartbeat that ended `gap` was queued. A peer's first heartbeat has no gap, and does not
+    /// count as queued.
     pub(crate) fn contains(&mut self, gap: Option<f64>, interval: f64) -> bool {
         let has_just_paused = std::mem::take(&mut self.has_just_paused);
         let Some(gap) = gap else { return false };

@@ -1,6 +1,7 @@
 //! Judges one peer: filters its heartbeats, feeds them to a detection algorithm, and keeps its deadline.
 //!
-//! A *sign of life* is a heartbeat or an application message. A *silence* is the time from one sign of life to the next.
+//! A *sign of life* is a heartbeat or an application message. A *silence* is the time from one sign of life
+//! to the next.
 
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -14,8 +15,8 @@ use crate::{AnyDetector, Beat, Config, Detector, Error, Heartbeat, Place, Qualit
 
 /// A failure detector for one peer that handles duplicates, restarts, clock steps and local pauses.
 ///
-/// It does no I/O: the caller supplies heartbeats and the time. The peer has [`Config::first_wait`] to send its first
-/// heartbeat.
+/// It does no I/O: the caller supplies heartbeats and the time. The peer has [`Config::first_wait`] to send
+/// its first heartbeat.
 ///
 /// ```
 /// use std::time::Duration;
@@ -40,16 +41,16 @@ use crate::{AnyDetector, Beat, Config, Detector, Error, Heartbeat, Place, Qualit
 /// # Input handling
 ///
 /// - A heartbeat counts only if its sequence number exceeds the last one.
-/// - A new process incarnation ([`BootId`]) resets the history. So does a new run number in the top 16 bits of the
-///   sequence number ([`Watcher::numbered_in_run`](crate::Watcher::numbered_in_run)).
-/// - The last four replaced incarnations are remembered, and their heartbeats are stale. One is accepted again if its
-///   sequence number is new and its replacement missed its deadline, so a delayed heartbeat cannot lock out a live
-///   peer. Responses to calls have no boot ID and do not extend that deadline.
-/// - If the clock steps back, time holds until it catches up. Heartbeats in that period prove liveness but are not
-///   sampled.
+/// - A new process incarnation ([`BootId`]) resets the history. So does a new run number in the top 16 bits
+///   of the sequence number ([`Watcher::numbered_in_run`](crate::Watcher::numbered_in_run)).
+/// - The last four replaced incarnations are remembered, and their heartbeats are stale. One is accepted
+///   again if its sequence number is new and its replacement missed its deadline, so a delayed heartbeat
+///   cannot lock out a live peer. Responses to calls have no boot ID and do not extend that deadline.
+/// - If the clock steps back, time holds until it catches up. Heartbeats in that period prove liveness but
+///   are not sampled.
 /// - [`skip`](Self::skip) discounts up to three local pauses per silence.
-/// - [`sign_of_life`](Self::sign_of_life) resets the timeout without adding a sample. While heartbeats are suppressed
-///   ([`Place::AfterSpared`]), only silences above 1.25 intervals are sampled.
+/// - [`sign_of_life`](Self::sign_of_life) resets the timeout without adding a sample. While heartbeats are
+///   suppressed ([`Place::AfterSpared`]), only silences above 1.25 intervals are sampled.
 /// - A piggybacked heartbeat counts from its scheduled time ([`Heartbeat::early`]).
 #[derive(Clone, Debug)]
 pub struct Monitor {
@@ -60,7 +61,8 @@ pub struct Monitor {
     now: Time,
     /// The last sign of life.
     last: Option<Time>,
-    /// The time from the last heartbeat to the last sign of life. The detector sees only heartbeats, so it does not know this time.
+    /// The time from the last heartbeat to the last sign of life. The detector sees only heartbeats, so it
+    /// does not know this time.
     traffic_span: Duration,
     /// The longest silence since the last heartbeat that an application message has ended.
     silence_max: Duration,
@@ -140,8 +142,8 @@ impl Monitor {
         }
     }
 
-    /// Records an on-schedule heartbeat. `boot` must change when the peer restarts, and `seq` must increase by one per
-    /// interval.
+    /// Records an on-schedule heartbeat. `boot` must change when the peer restarts, and `seq` must increase
+    /// by one per interval.
     ///
     /// ```
     /// use std::time::Duration;
@@ -189,7 +191,8 @@ impl Monitor {
         if heartbeat.place == Place::Between {
             return self.hear_off_schedule(now, boot, seq);
         }
-        // A piggybacked heartbeat counts from its scheduled time. The cap keeps a peer from postponing its own deadline.
+        // A piggybacked heartbeat counts from its scheduled time. The cap keeps a peer from postponing its
+        // own deadline.
         let early = heartbeat.early.min(self.config.interval / EARLY_DIVISOR);
         let at = (self.now + early).max(self.last.unwrap_or_default());
         let heard = match self.current {
@@ -221,7 +224,8 @@ impl Monitor {
         heard
     }
 
-    /// An off-schedule heartbeat is no timing sample, so it counts as an application message does. It cannot start an incarnation.
+    /// An off-schedule heartbeat is no timing sample, so it counts as an application message does. It cannot
+    /// start an incarnation.
     fn hear_off_schedule(&mut self, now: Time, boot: BootId, seq: u64) -> Heard {
         let Some(current) = self.current else { return Heard::Stale };
         if current.boot != boot || compare_runs(seq, current.seq) != Ordering::Equal {
@@ -236,8 +240,8 @@ impl Monitor {
 
     /// Records an application message: resets the timeout without adding a timing sample.
     ///
-    /// A `boot` of `None` means the current incarnation. Returns [`Heard::Stale`] for another incarnation, or before
-    /// the first heartbeat.
+    /// A `boot` of `None` means the current incarnation. Returns [`Heard::Stale`] for another incarnation, or
+    /// before the first heartbeat.
     pub fn sign_of_life(&mut self, now: Time, boot: Option<BootId>) -> Heard {
         self.sign_of_life_at(now, now, boot)
     }
@@ -263,15 +267,16 @@ impl Monitor {
         Heard::Counted
     }
 
-    /// The detector's suspicion, in its unit: φ for [`Aim::MistakesPerHour`](crate::Aim::MistakesPerHour), seconds of silence
-    /// for [`Aim::DetectWithin`](crate::Aim::DetectWithin). Negative infinity before the first heartbeat.
+    /// The detector's suspicion, in its unit: φ for [`Aim::MistakesPerHour`](crate::Aim::MistakesPerHour),
+    /// seconds of silence for [`Aim::DetectWithin`](crate::Aim::DetectWithin). Negative infinity before the
+    /// first heartbeat.
     pub fn suspicion(&self, now: Time) -> f64 {
         let now = now.max(self.now).as_nanos();
         self.detector.suspicion(Time::from_nanos(now.saturating_sub(nanos(self.traffic_span))))
     }
 
-    /// The suspicion threshold. [`Config::margin_min`] and [`Config::detection_max`] can override the deadline that it
-    /// implies.
+    /// The suspicion threshold. [`Config::margin_min`] and [`Config::detection_max`] can override the
+    /// deadline that it implies.
     #[doc(alias("threshold"))]
     pub const fn level(&self) -> f64 {
         self.level
@@ -290,9 +295,9 @@ impl Monitor {
 
     /// Discounts a local pause of length `by` that ended at `now`.
     ///
-    /// Heartbeats from that period may be unread or lost, so the wait restarts unless the peer was already suspected.
-    /// Within one silence, these restarts add at most one full wait. Pauses after the third are ignored, so that an
-    /// overloaded process still detects failures.
+    /// Heartbeats from that period may be unread or lost, so the wait restarts unless the peer was already
+    /// suspected. Within one silence, these restarts add at most one full wait. Pauses after the third are
+    /// ignored, so that an overloaded process still detects failures.
     #[doc(alias("local pause"))]
     pub fn skip(&mut self, now: Time, by: Duration) {
         self.now = self.now.max(now);
@@ -345,8 +350,8 @@ impl Monitor {
         self.is_deferred = false;
     }
 
-    /// The wait after an application message: the last heartbeat's wait, but at least the mean. A late heartbeat gets a
-    /// short wait from its schedule, which does not apply to messages.
+    /// The wait after an application message: the last heartbeat's wait, but at least the mean. A late
+    /// heartbeat gets a short wait from its schedule, which does not apply to messages.
     fn wait(&self) -> Duration {
         let Some(last) = self.last else { return self.config.first_wait };
         let wait = self.deadline.since(last).saturating_sub(self.extension);
@@ -355,7 +360,8 @@ impl Monitor {
 
     /// Feeds a heartbeat to the detector, after discounting the suppressed heartbeats before it.
     fn learn(&mut self, heard: Heard, at: Time, heartbeat: Heartbeat) {
-        // Sequence numbers are missing while messages kept the peer alive. The heartbeat that announced the suppression may be lost.
+        // Sequence numbers are missing while messages kept the peer alive. The heartbeat that announced the
+        // suppression may be lost.
         let is_gap_covered_by_traffic = !self.traffic_span.is_zero()
             && self.current.is_some_and(|current| heartbeat.seq.wrapping_sub(current.seq) > 1);
         let follows_suppressed = heartbeat.place == Place::AfterSpared || is_gap_covered_by_traffic;
@@ -368,7 +374,8 @@ impl Monitor {
         self.samples += 1;
     }
 
-    /// Skips the gap left by suppressed heartbeats. A long silence within it is still sampled, as if it came last.
+    /// Skips the gap left by suppressed heartbeats. A long silence within it is still sampled, as if it came
+    /// last.
     fn learn_suppressed(&mut self, at: Time, since_life: Duration, heartbeat: Heartbeat) {
         // The gap as the detector sees it, from the last heartbeat.
         let whole = since_life + self.traffic_span;
@@ -403,8 +410,8 @@ impl Monitor {
 
     /// Whether a heartbeat is from a replaced incarnation that may not return.
     ///
-    /// The replacement may itself have been a delayed heartbeat of an older process. So an incarnation returns if its heartbeat is
-    /// new and its successor has missed its deadline.
+    /// The replacement may itself have been a delayed heartbeat of an older process. So an incarnation
+    /// returns if its heartbeat is new and its successor has missed its deadline.
     fn is_stale(&self, boot: BootId, seq: u64) -> bool {
         let is_successor_alive = self.now < self.incarnation_deadline;
         let is_old = |last| compare_runs(seq, last).then(seq.cmp(&last)) != Ordering::Greater;
@@ -414,7 +421,8 @@ impl Monitor {
             .any(|earlier| earlier.boot == boot && (is_successor_alive || is_old(earlier.seq)))
     }
 
-    /// Puts `replaced` first in the list. That drops the entry of `successor` if it has one, and the oldest entry otherwise.
+    /// Puts `replaced` first in the list. That drops the entry of `successor` if it has one, and the oldest
+    /// entry otherwise.
     fn remember_replaced(&mut self, replaced: Incarnation, successor: BootId) {
         let dropped =
             self.replaced.iter().position(|entry| entry.is_some_and(|entry| entry.boot == successor));
@@ -432,7 +440,8 @@ impl Monitor {
         Heard::Restarted
     }
 
-    /// Sets the deadline after a heartbeat that was scheduled for `from`. The longest wait counts from its actual arrival.
+    /// Sets the deadline after a heartbeat that was scheduled for `from`. The longest wait counts from its
+    /// actual arrival.
     fn set_deadline(&mut self, from: Time) {
         let longest = self.now + self.config.wait_max();
         let soonest = from + self.config.wait_min();
@@ -445,8 +454,8 @@ impl Monitor {
 #[cfg(feature = "trace")]
 #[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 impl Monitor {
-    /// Starts recording the last `beats_max` accepted heartbeats, discarding any earlier recording. The limit is
-    /// clamped to between 1 and [`Trace::RECORDED_MAX`], and each heartbeat uses 32 bytes.
+    /// Starts recording the last `beats_max` accepted heartbeats, discarding any earlier recording. The limit
+    /// is clamped to between 1 and [`Trace::RECORDED_MAX`], and each heartbeat uses 32 bytes.
     pub fn record(&mut self, beats_max: usize) {
         self.recorder = Some(Box::new(Recorder::new(self.config.interval, beats_max)));
     }

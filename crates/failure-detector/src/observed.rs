@@ -75,7 +75,8 @@ impl Transport for Observed {
         let (answer, answered_at) = self.with_wake_time(self.inner.call(to, message)).await;
         if matches!(answer, Ok(_) | Err(CallError::Remote(_))) {
             self.shared.received(to, None, answered_at);
-            // A success proves that the request arrived after `began`. A rejected request may not have been counted.
+            // A success proves that the request arrived after `began`. A rejected request may not have been
+            // counted.
             if answer.is_ok() {
                 self.shared.sent(to, began);
             }
@@ -194,8 +195,8 @@ pub(crate) struct Throttles {
     peers: RwLock<BTreeMap<NodeId, Throttle>>,
 }
 
-/// The earliest time at which the next message is reported, in nanoseconds. Relaxed ordering is enough: the times protect no other
-/// memory, and reporting two messages at once does no harm.
+/// The earliest time at which the next message is reported, in nanoseconds. Relaxed ordering is enough: the
+/// times protect no other memory, and reporting two messages at once does no harm.
 #[derive(Default)]
 struct Throttle {
     received: AtomicU64,

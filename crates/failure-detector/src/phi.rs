@@ -11,12 +11,13 @@ use crate::tail;
 
 /// The phi accrual failure detector (Hayashibara, Défago, Yared and Katayama, SRDS 2004).
 ///
-/// Suspicion is φ: -log₁₀ of the probability that a heartbeat arrives this late, estimated from recent intervals. If
-/// the model holds, a threshold of 1 gives one false positive per 10 heartbeats, and 8 gives one per 10⁸. Real tails
-/// are usually heavier, so prefer [`Adaptive`](crate::Adaptive) where long pauses occur.
+/// Suspicion is φ: -log₁₀ of the probability that a heartbeat arrives this late, estimated from recent
+/// intervals. If the model holds, a threshold of 1 gives one false positive per 10 heartbeats, and 8 gives
+/// one per 10⁸. Real tails are usually heavier, so prefer [`Adaptive`](crate::Adaptive) where long pauses
+/// occur.
 ///
-/// Updates and queries are O(1). A window of 1,000 intervals uses 8 kB. [`PhiAccrual`](crate::PhiAccrual) adds a
-/// clock and a threshold.
+/// Updates and queries are O(1). A window of 1,000 intervals uses 8 kB. [`PhiAccrual`](crate::PhiAccrual)
+/// adds a clock and a threshold.
 ///
 /// ```
 /// use quorate_failure_detector::algorithm::{Beat, Detector, Phi, PhiConfig};
@@ -38,7 +39,8 @@ pub struct Phi {
     last: Option<Time>,
     /// Real intervals so far, counted until the first estimate is dropped.
     seen: usize,
-    // The distribution, in nanoseconds. It is cached, so that φ needs no square root and no division. `mean` includes `pause`.
+    // The distribution, in nanoseconds. It is cached, so that φ needs no square root and no division. `mean`
+    // includes `pause`.
     mean: f64,
     deviation: f64,
     inverse_deviation: f64,
@@ -51,8 +53,8 @@ pub struct Phi {
 
 /// Settings for the [`Phi`] accrual detector.
 ///
-/// The defaults tolerate no pause: with punctual heartbeats, φ reaches 8 when one is about 6 ms late. Set `pause` and
-/// `deviation_min` for your network, or start from [`akka`](Self::akka).
+/// The defaults tolerate no pause: with punctual heartbeats, φ reaches 8 when one is about 6 ms late. Set
+/// `pause` and `deviation_min` for your network, or start from [`akka`](Self::akka).
 #[derive(Clone, Copy, PartialEq, Debug)]
 #[cfg_attr(
     feature = "serde",
@@ -62,34 +64,34 @@ pub struct Phi {
 pub struct PhiConfig {
     /// The distribution of intervals. Default: [`Model::Normal`].
     pub model: Model,
-    /// The number of intervals sampled, above zero, at 8 bytes each. Default: 1,000. Larger windows are steadier and
-    /// adapt more slowly. At most 65,536 are kept.
+    /// The number of intervals sampled, above zero, at 8 bytes each. Default: 1,000. Larger windows are
+    /// steadier and adapt more slowly. At most 65,536 are kept.
     #[doc(alias("max_sample_size"))]
     pub window: usize,
-    /// The minimum standard deviation. Default: 1 ms. An idle LAN deviates by microseconds, so without a minimum any
-    /// scheduler delay would cause suspicion. Unused by [`Model::Exponential`].
+    /// The minimum standard deviation. Default: 1 ms. An idle LAN deviates by microseconds, so without a
+    /// minimum any scheduler delay would cause suspicion. Unused by [`Model::Exponential`].
     #[doc(alias("min_std_deviation"))]
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub deviation_min: Duration,
-    /// The acceptable heartbeat pause, such as for garbage collection. Default: zero. It is added to the mean and
-    /// delays each detection by its full length. For rare, long pauses it works better than a larger deviation. Unused
-    /// by [`Model::Exponential`].
+    /// The acceptable heartbeat pause, such as for garbage collection. Default: zero. It is added to the mean
+    /// and delays each detection by its full length. For rare, long pauses it works better than a larger
+    /// deviation. Unused by [`Model::Exponential`].
     #[doc(alias("acceptable_heartbeat_pause"))]
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub pause: Duration,
-    /// The initial interval estimate, above zero. Default: 1 s. Set it to the heartbeat interval. It seeds the window
-    /// with two samples at ±25%, or one exact sample for [`Model::Exponential`].
+    /// The initial interval estimate, above zero. Default: 1 s. Set it to the heartbeat interval. It seeds
+    /// the window with two samples at ±25%, or one exact sample for [`Model::Exponential`].
     #[doc(alias("first_heartbeat_estimate"))]
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub first_interval: Duration,
-    /// The number of real samples after which the initial estimate is dropped, at least 1. Default: 8. `usize::MAX`
-    /// keeps it until it leaves the window.
+    /// The number of real samples after which the initial estimate is dropped, at least 1. Default: 8.
+    /// `usize::MAX` keeps it until it leaves the window.
     pub first_until: usize,
     /// Excludes longer intervals from the window. Default: `None`.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration::option"))]
     pub interval_max: Option<Duration>,
-    /// Excludes intervals in which φ reached this value. Default: `None`, so that the detector learns from false
-    /// positives.
+    /// Excludes intervals in which φ reached this value. Default: `None`, so that the detector learns from
+    /// false positives.
     pub phi_max: Option<f64>,
 }
 
@@ -99,8 +101,8 @@ pub struct PhiConfig {
 pub enum Model {
     /// Normal, with the exact tail of [`tail`](crate::tail).
     Normal,
-    /// The logistic approximation of the normal tail used by Akka, Pekko and Hazelcast, kept finite. Its φ of 8
-    /// corresponds to an exact φ of 7.06.
+    /// The logistic approximation of the normal tail used by Akka, Pekko and Hazelcast, kept finite. Its φ of
+    /// 8 corresponds to an exact φ of 7.06.
     Logistic,
     /// Exponential, as in Cassandra: φ is 0.434 times the elapsed time divided by the mean interval.
     Exponential,
@@ -246,11 +248,13 @@ impl Detector for Phi {
 impl PhiConfig {
     /// Akka Cluster's defaults, for a threshold of 8 and one heartbeat per second.
     ///
-    /// Uses the logistic model, a 100 ms minimum deviation, a 3 s acceptable pause and a 1 s initial estimate that
-    /// stays in the window. Intervals that reach φ = 8 are excluded. Unlike in Akka, catch-up bursts are also excluded.
+    /// Uses the logistic model, a 100 ms minimum deviation, a 3 s acceptable pause and a 1 s initial estimate
+    /// that stays in the window. Intervals that reach φ = 8 are excluded. Unlike in Akka, catch-up bursts are
+    /// also excluded.
     ///
-    /// In an [`Aim::Phi`](crate::Aim::Phi), the preset follows the interval, threshold and pause of its `Config`. A bare
-    /// [`Phi`] needs `first_interval` set for other intervals: otherwise it excludes all those above about 5 s.
+    /// In an [`Aim::Phi`](crate::Aim::Phi), the preset follows the interval, threshold and pause of its
+    /// `Config`. A bare [`Phi`] needs `first_interval` set for other intervals: otherwise it excludes all
+    /// those above about 5 s.
     ///
     /// ```
     /// use std::time::Duration;
@@ -280,8 +284,9 @@ impl PhiConfig {
 
     /// Cassandra's defaults, for a threshold of 8.
     ///
-    /// Uses the exponential model and a 2 s initial estimate that stays in the window. Intervals above 2 s and catch-up
-    /// bursts are excluded. In an [`Aim::Phi`](crate::Aim::Phi), both values follow the heartbeat interval.
+    /// Uses the exponential model and a 2 s initial estimate that stays in the window. Intervals above 2 s
+    /// and catch-up bursts are excluded. In an [`Aim::Phi`](crate::Aim::Phi), both values follow the
+    /// heartbeat interval.
     pub fn cassandra() -> Self {
         Self {
             model: Model::Exponential,
@@ -292,7 +297,8 @@ impl PhiConfig {
         }
     }
 
-    /// Adapts the fields that still have a preset's value, which assumes one heartbeat per second and a 3 s pause.
+    /// Adapts the fields that still have a preset's value, which assumes one heartbeat per second and a 3 s
+    /// pause.
     pub(crate) fn following(mut self, interval: Duration, pause: Duration) -> Self {
         let akka = Self::akka();
         let cassandra = Self::cassandra();
@@ -336,7 +342,8 @@ impl Default for PhiConfig {
     }
 }
 
-/// Computes -log₁₀(1 / (1 + e^s)) for the logistic's exponent s. For a large s, ln(1 + e^s) is s, which avoids an overflow.
+/// Computes -log₁₀(1 / (1 + e^s)) for the logistic's exponent s. For a large s, ln(1 + e^s) is s, which
+/// avoids an overflow.
 fn logistic_phi(deviate: f64) -> f64 {
     let s = logistic(deviate);
     let soft = if s > 40.0 { s } else { libm::log1p(libm::exp(s)) };
@@ -350,7 +357,8 @@ fn logistic_deviate(phi: f64) -> f64 {
     }
     let tail = phi * LN_10;
     let s = if tail > 40.0 { tail } else { libm::log(libm::expm1(tail)) };
-    // The cubic is monotonic, so Newton's method converges. It starts from the root of the term that dominates.
+    // The cubic is monotonic, so Newton's method converges. It starts from the root of the term that
+    // dominates.
     let mut deviate = if s.abs() < 8.0 { s / LOGISTIC } else { libm::cbrt(s / LOGISTIC_CUBIC) };
     for _ in 0..100 {
         let step = (logistic(deviate) - s) / (LOGISTIC + 3.0 * LOGISTIC_CUBIC * deviate * deviate);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 /// Observed quality-of-service metrics for one peer (Chen, Toueg and Aguilera 2002, section 2).
 ///
-/// A *mistake* is a false positive. Until one occurs, rates are reported as confidence bounds ([`Estimate`]) instead of
-/// zero.
+/// A *mistake* is a false positive. Until one occurs, rates are reported as confidence bounds ([`Estimate`])
+/// instead of zero.
 ///
 /// ```
 /// use std::time::Duration;
@@ -28,13 +28,14 @@ pub struct Quality {
     /// The observation time since the first heartbeat, excluding local pauses.
     pub watched: Duration,
     /// False positives: suspicions disproved by a later heartbeat or message from the same incarnation. A
-    /// [`Watcher`](crate::Watcher) counts those that it reported. A standalone [`Monitor`](crate::Monitor) counts each
-    /// missed deadline.
+    /// [`Watcher`](crate::Watcher) counts those that it reported. A standalone [`Monitor`](crate::Monitor)
+    /// counts each missed deadline.
     pub mistakes: u64,
     /// The total duration of the false positives.
     pub mistaken: Duration,
-    /// The mean detection time (T_D) from a heartbeat's arrival, over about the last 1,000 heartbeats. To measure from
-    /// the crash, add the network delay and subtract half an interval. `None` before the first heartbeat.
+    /// The mean detection time (T_D) from a heartbeat's arrival, over about the last 1,000 heartbeats. To
+    /// measure from the crash, add the network delay and subtract half an interval. `None` before the first
+    /// heartbeat.
     pub detection: Option<Duration>,
 }
 
@@ -101,7 +102,8 @@ impl Quality {
         rate(self.mistakes, self.watched)
     }
 
-    /// The mean time between false positives (T_MR). If none occurred, a lower bound of a third of the observed period.
+    /// The mean time between false positives (T_MR). If none occurred, a lower bound of a third of the
+    /// observed period.
     pub fn mistake_recurrence(&self) -> Estimate<Duration> {
         let longest = Duration::MAX.as_secs_f64();
         match self.mistakes_per_hour() {
@@ -119,8 +121,8 @@ impl Quality {
         self.mistaken.checked_div(u32::try_from(self.mistakes).unwrap_or(u32::MAX))
     }
 
-    /// The query accuracy (P_A): the probability that a live peer is trusted at a random time. After n intervals
-    /// without a false positive, a lower bound of 1 - 3/n, which assumes equally long intervals.
+    /// The query accuracy (P_A): the probability that a live peer is trusted at a random time. After n
+    /// intervals without a false positive, a lower bound of 1 - 3/n, which assumes equally long intervals.
     pub fn accuracy(&self) -> Estimate<f64> {
         let watched = self.watched.as_secs_f64();
         if watched <= 0.0 {
@@ -133,7 +135,8 @@ impl Quality {
         Estimate::Measured((1.0 - self.mistaken.as_secs_f64() / watched).max(0.0))
     }
 
-    /// Records the time between two signs of life. The second came `late` after its deadline, which is a false positive unless it is zero.
+    /// Records the time between two signs of life. The second came `late` after its deadline, which is a
+    /// false positive unless it is zero.
     pub(crate) fn record_silence(&mut self, silence: Duration, late: Duration) {
         self.watched = self.watched.saturating_add(silence);
         self.mistakes += u64::from(!late.is_zero());

@@ -6,11 +6,11 @@ use quorate_core::Time;
 
 use crate::detector::{Beat, nanos};
 
-/// When the next heartbeat is due, from the times of all those before it: Chen, Toueg and Aguilera, *On the Quality
-/// of Service of Failure Detectors*, IEEE Trans. Computers 51(5), 2002, section 6.2.
+/// When the next heartbeat is due, from the times of all those before it: Chen, Toueg and Aguilera, *On the
+/// Quality of Service of Failure Detectors*, IEEE Trans. Computers 51(5), 2002, section 6.2.
 ///
-/// Heartbeat i is sent at i intervals on the sender's clock. Its offset is its arrival time minus that time. The mean of the last
-/// offsets places the sender's schedule on the local clock.
+/// Heartbeat i is sent at i intervals on the sender's clock. Its offset is its arrival time minus that time.
+/// The mean of the last offsets places the sender's schedule on the local clock.
 #[derive(Clone, Debug)]
 pub(crate) struct Schedule {
     interval: u64,

@@ -1,14 +1,16 @@
-//! The upper tail of the normal distribution as φ = -log₁₀ P(Z > z), exact far beyond where `1 - cdf` underflows.
+//! The upper tail of the normal distribution as φ = -log₁₀ P(Z > z), exact far beyond where `1 - cdf`
+//! underflows.
 
 use std::array;
 use std::f64::consts::{FRAC_1_SQRT_2, LN_2, LN_10, LOG2_E, LOG10_E, PI};
 use std::sync::LazyLock;
 
-/// Returns φ = -log₁₀ P(Z > z) for a standard normal Z, with a relative error below 1e-9 for z from -5 to 1,000.
+/// Returns φ = -log₁₀ P(Z > z) for a standard normal Z, with a relative error below 1e-9 for z from -5 to
+/// 1,000.
 ///
-/// Computed from `1 - cdf(z)` in `f64`, φ becomes infinite at z = 8.3. The common logistic approximation is about 10%
-/// off at z = 5 and infinite by 25. This function stays finite and monotonic: 137.5 at 25, and 217,150 at 1,000. NaN
-/// gives zero.
+/// Computed from `1 - cdf(z)` in `f64`, φ becomes infinite at z = 8.3. The common logistic approximation is
+/// about 10% off at z = 5 and infinite by 25. This function stays finite and monotonic: 137.5 at 25, and
+/// 217,150 at 1,000. NaN gives zero.
 ///
 /// It uses a table for z from -8 to 40, and a logarithm or exponential outside that range.
 ///
@@ -35,10 +37,11 @@ pub fn phi(z: f64) -> f64 {
     low + (middle + (c8 + c9 * t) * t4) * t4
 }
 
-/// The inverse of [`phi`]: the z-score for this φ, within 1e-12 relative or absolute error, whichever is larger.
+/// The inverse of [`phi`]: the z-score for this φ, within 1e-12 relative or absolute error, whichever is
+/// larger.
 ///
-/// NaN and non-positive inputs give -37.5, where the lower tail underflows. The result is capped at 1e9. Costs several
-/// Newton iterations.
+/// NaN and non-positive inputs give -37.5, where the lower tail underflows. The result is capped at 1e9.
+/// Costs several Newton iterations.
 ///
 /// ```
 /// use quorate_failure_detector::tail::{deviate, phi};
@@ -78,7 +81,8 @@ fn hazard(z: f64, phi: f64) -> f64 {
     libm::exp(phi * LN_10 - z * z / 2.0) / ROOT_TWO_PI
 }
 
-/// [`phi`] by the error function, and by the asymptotic series where that underflows. The table interpolates it.
+/// [`phi`] by the error function, and by the asymptotic series where that underflows. The table interpolates
+/// it.
 #[inline(never)]
 pub(crate) fn exact(z: f64) -> f64 {
     if z.is_nan() {
@@ -112,7 +116,8 @@ fn phi_above_table(z: f64) -> f64 {
 
 /// φ for z below -8, within 2e-9. Most queries about a punctual peer are in this range.
 ///
-/// The lower tail p is so small there that -ln(1 - p) equals p, so φ is p / ln 10. Below -37.5, p underflows and φ is zero.
+/// The lower tail p is so small there that -ln(1 - p) equals p, so φ is p / ln 10. Below -37.5, p underflows
+/// and φ is zero.
 #[inline(never)]
 fn phi_below_table(z: f64) -> f64 {
     if z < UNDERFLOW_Z {
@@ -139,8 +144,8 @@ fn fast_exp(y: f64) -> f64 {
     (low + r4 * (high + r4 * rest)) * f64::from_bits(((twos + 1_023) as u64) << 52)
 }
 
-/// Mills' ratio times z, for z above 12: 1 - 1/z² + 3/z⁴ - 15/z⁶ …, an alternating series whose error is below
-/// the first term left out: 1e-12 at 12.
+/// Mills' ratio times z, for z above 12: 1 - 1/z² + 3/z⁴ - 15/z⁶ …, an alternating series whose error is
+/// below the first term left out: 1e-12 at 12.
 fn mills(z: f64) -> f64 {
     let x = 1.0 / (z * z);
     let mut sum = 1.0;

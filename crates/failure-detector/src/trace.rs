@@ -10,8 +10,8 @@
 //! assert!(score.detection.as_millis() > 100);
 //! ```
 //!
-//! To record a live peer, use [`Monitor::record`](crate::Monitor::record), [`Watcher::record`](crate::Watcher::record)
-//! or `FailureDetector::record`.
+//! To record a live peer, use [`Monitor::record`](crate::Monitor::record),
+//! [`Watcher::record`](crate::Watcher::record) or `FailureDetector::record`.
 
 mod curve;
 mod fields;
@@ -34,7 +34,8 @@ use crate::Beat;
 pub struct Trace {
     interval: Duration,
     beats: Vec<Beat>,
-    /// Time that doesn't count, each with the number of beats before it: it lies between the last of these and the next.
+    /// Time that doesn't count, each with the number of beats before it: it lies between the last of these
+    /// and the next.
     skips: Vec<(usize, Duration)>,
     /// How many beats at the start only warm a detector up: they aren't scored.
     warm: usize,
@@ -49,16 +50,16 @@ impl Trace {
         Self { interval, beats: Vec::new(), skips: Vec::new(), warm: 0 }
     }
 
-    /// Appends a heartbeat (16 bytes). It is ignored unless both its time and its sequence number exceed the last
-    /// one's.
+    /// Appends a heartbeat (16 bytes). It is ignored unless both its time and its sequence number exceed the
+    /// last one's.
     pub fn record(&mut self, beat: Beat) {
         if self.beats.last().is_none_or(|last| last.seq < beat.seq && last.at < beat.at) {
             self.beats.push(beat);
         }
     }
 
-    /// Excludes `by` from the gap before the next heartbeat, for a local pause or suppressed heartbeats. Replay passes
-    /// it to [`Detector::skip`](crate::Detector::skip) and leaves it out of the scores.
+    /// Excludes `by` from the gap before the next heartbeat, for a local pause or suppressed heartbeats.
+    /// Replay passes it to [`Detector::skip`](crate::Detector::skip) and leaves it out of the scores.
     pub fn skip(&mut self, by: Duration) {
         let before = self.beats.len();
         // Before the first one, there is no silence yet.
@@ -81,8 +82,8 @@ impl Trace {
         &self.beats
     }
 
-    /// Splits into a calibration trace and an evaluation trace. The first is the first half. The second is the whole
-    /// trace, with its first half as unscored warm-up.
+    /// Splits into a calibration trace and an evaluation trace. The first is the first half. The second is
+    /// the whole trace, with its first half as unscored warm-up.
     pub fn halves(&self) -> (Self, Self) {
         let middle = self.beats.len() / 2;
         let skips = self.skips.iter().filter(|(before, _)| *before < middle).copied().collect();

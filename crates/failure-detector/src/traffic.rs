@@ -6,9 +6,11 @@ use quorate_core::Time;
 
 /// Heartbeat suppression state for one peer. Four rules keep suppression safe:
 ///
-/// - The peer must advertise that it counted this node's messages within its last two intervals. It stops when it
-///   suspects this node. After a false positive it backs off exponentially, because it may observe only some traffic.
-/// - This node repeats its own advertisement in several heartbeats before suppressing any, in case some are lost.
+/// - The peer must advertise that it counted this node's messages within its last two intervals. It stops
+///   when it suspects this node. After a false positive it backs off exponentially, because it may observe
+///   only some traffic.
+/// - This node repeats its own advertisement in several heartbeats before suppressing any, in case some are
+///   lost.
 /// - When traffic stops, a heartbeat follows within 7/8 of an interval of the last message.
 /// - Two consecutive heartbeats in sixteen are always sent, so that the peer keeps sampling the network.
 #[derive(Clone, Debug, Default)]
@@ -76,7 +78,8 @@ impl Traffic {
         self.was_suppressed = true;
     }
 
-    /// Notes a sent heartbeat that advertises `counts`. Returns whether the heartbeat before it was suppressed.
+    /// Notes a sent heartbeat that advertises `counts`. Returns whether the heartbeat before it was
+    /// suppressed.
     pub(crate) fn record_heartbeat(&mut self, counts: bool) -> bool {
         if self.advertised != counts {
             self.advertised = counts;

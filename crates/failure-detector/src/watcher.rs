@@ -15,15 +15,15 @@ use crate::{Config, Error, Event, Heard, Heartbeat, Input, Monitor, Output, Qual
 
 /// A sans-IO failure detector for many peers: schedules heartbeats and reports status changes.
 ///
-/// Drive it through [`Core`]. Deadlines share one timer wheel. Report application traffic with [`Input::Traffic`] and
-/// [`Input::Sent`] to count it as liveness and suppress heartbeats.
+/// Drive it through [`Core`]. Deadlines share one timer wheel. Report application traffic with
+/// [`Input::Traffic`] and [`Input::Sent`] to count it as liveness and suppress heartbeats.
 ///
 /// # Local pauses
 ///
-/// The driver must call [`Core::handle`] by [`Core::deadline`]. A call that is later than [`Config::local_pause`]
-/// allows counts as a local pause, which restarts the wait for each peer ([`Monitor::skip`]). Tests must therefore step
-/// through the deadlines instead of jumping ahead. Use a clock that counts system suspend; `std::time::Instant` does
-/// not on Linux and macOS.
+/// The driver must call [`Core::handle`] by [`Core::deadline`]. A call that is later than
+/// [`Config::local_pause`] allows counts as a local pause, which restarts the wait for each peer
+/// ([`Monitor::skip`]). Tests must therefore step through the deadlines instead of jumping ahead. Use a clock
+/// that counts system suspend; `std::time::Instant` does not on Linux and macOS.
 ///
 /// # Example
 ///
@@ -56,7 +56,8 @@ pub struct Watcher {
     /// Each peer's index in `peers` and `timers`.
     indices: BTreeMap<NodeId, u32>,
     peers: Vec<Option<Peer>>,
-    /// Parallel to `peers`. Stored separately because each is read once per interval and a peer spans many cache lines.
+    /// Parallel to `peers`. Stored separately because each is read once per interval and a peer spans many
+    /// cache lines.
     timers: Vec<Timer>,
     /// The indices that forgotten peers have left.
     free: Vec<u32>,
@@ -66,7 +67,8 @@ pub struct Watcher {
     due: Vec<Entry>,
     start: Time,
     next_send: Time,
-    /// The peers whose last heartbeat was suppressed. At `next_traffic_check`, messages must still be going to them.
+    /// The peers whose last heartbeat was suppressed. At `next_traffic_check`, messages must still be going
+    /// to them.
     suppressed: Vec<u32>,
     next_traffic_check: Time,
     /// The run number, shifted to its bits of a sequence number.
@@ -176,9 +178,9 @@ impl Watcher {
 
     /// Sets the run number (default 0), which distinguishes successive watchers in one process incarnation.
     ///
-    /// Increment it for each new watcher, wrapping after 65,535. Otherwise peers discard the restarted sequence numbers
-    /// as duplicates and suspect this node. The run occupies the top 16 bits of a sequence number; the other 48 last
-    /// for thousands of years.
+    /// Increment it for each new watcher, wrapping after 65,535. Otherwise peers discard the restarted
+    /// sequence numbers as duplicates and suspect this node. The run occupies the top 16 bits of a sequence
+    /// number; the other 48 last for thousands of years.
     #[must_use]
     pub const fn numbered_in_run(mut self, run: u16) -> Self {
         self.run = (run as u64) << RUN_SHIFT;
@@ -217,7 +219,8 @@ impl Watcher {
         self.indices.get(&node).and_then(|index| self.peers[*index as usize].as_ref())
     }
 
-    /// Sets a peer's deadline. A later deadline, which is the usual case, leaves the wheel alone: the entry is set again when it fires.
+    /// Sets a peer's deadline. A later deadline, which is the usual case, leaves the wheel alone: the entry
+    /// is set again when it fires.
     fn set_timer(&mut self, index: u32, deadline: Time) {
         let timer = &mut self.timers[index as usize];
         timer.deadline = deadline;
@@ -259,14 +262,15 @@ impl Watcher {
         self.report_pause(now, by);
     }
 
-    /// Returns a heartbeat to attach to a message that you send to `to` immediately. It replaces the next scheduled
-    /// one.
+    /// Returns a heartbeat to attach to a message that you send to `to` immediately. It replaces the next
+    /// scheduled one.
     ///
-    /// Returns `None` unless one is due within a quarter of an interval, and within half the margin between the
-    /// interval and the maximum wait. [`Heartbeat::early`] keeps the peer's next deadline unaffected.
+    /// Returns `None` unless one is due within a quarter of an interval, and within half the margin between
+    /// the interval and the maximum wait. [`Heartbeat::early`] keeps the peer's next deadline unaffected.
     pub fn piggyback(&mut self, now: Time, to: NodeId) -> Option<Heartbeat> {
         let due_in = self.next_send.since(now);
-        // After a local pause the heartbeat is overdue, and takes the sequence number of the current interval.
+        // After a local pause the heartbeat is overdue, and takes the sequence number of the current
+        // interval.
         let seq = self.intervals(self.next_send.max(now)) + 1;
         let index = *self.indices.get(&to)?;
         let peer = self.peers[index as usize].as_mut()?;
@@ -384,7 +388,8 @@ impl Watcher {
 }
 
 impl Peer {
-    /// Call it before recording a sign of life. A missed deadline is a false positive only if the suspicion was reported.
+    /// Call it before recording a sign of life. A missed deadline is a false positive only if the suspicion
+    /// was reported.
     fn forgive_unreported_delay(&mut self, now: Time) {
         if self.status != Status::Suspected {
             self.monitor.extend_deadline_to(now);

@@ -8,10 +8,12 @@ use quorate_core::Time;
 
 use crate::detector::nanos;
 
-/// Entries are kept in slots by time, so setting one is a push. Those of the current slot are in a heap, so each fires at its exact time.
+/// Entries are kept in slots by time, so setting one is a push. Those of the current slot are in a heap, so
+/// each fires at its exact time.
 ///
-/// The wheel moves no entry itself. When a slot's time comes, the wheel returns all its entries, and the owner sets those again that are
-/// due later. A deadline that has moved by then never enters the heap. An entry beyond the last slot is parked in the last slot.
+/// The wheel moves no entry itself. When a slot's time comes, the wheel returns all its entries, and the
+/// owner sets those again that are due later. A deadline that has moved by then never enters the heap. An
+/// entry beyond the last slot is parked in the last slot.
 #[derive(Clone, Debug)]
 pub(crate) struct Wheel {
     /// What is due in the present slot or before it.
@@ -27,7 +29,8 @@ pub(crate) struct Wheel {
     soonest: Time,
 }
 
-/// A timer: its time, an index into the owner's table, and a generation by which the owner recognizes a stale entry.
+/// A timer: its time, an index into the owner's table, and a generation by which the owner recognizes a stale
+/// entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct Entry {
     pub(crate) at: Time,
@@ -74,12 +77,14 @@ impl Wheel {
         }
     }
 
-    /// When to look next: no later than the first entry is due, and possibly before. `Time::MAX` if there is none.
+    /// When to look next: no later than the first entry is due, and possibly before. `Time::MAX` if there is
+    /// none.
     pub(crate) fn next(&self) -> Time {
         self.near.peek().map_or(self.soonest, |entry| entry.0.at.min(self.soonest))
     }
 
-    /// Makes this slot the present one. Each slot that is passed is emptied once, even by a jump of more than a turn.
+    /// Makes this slot the present one. Each slot that is passed is emptied once, even by a jump of more than
+    /// a turn.
     fn turn(&mut self, target: u64, due: &mut Vec<Entry>) {
         let passed = self.current + 1..=target.min(self.current + SLOTS as u64 - 1);
         self.current = target;

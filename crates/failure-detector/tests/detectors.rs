@@ -333,7 +333,8 @@ fn heartbeats_delayed_by_a_local_pause_do_not_widen_bertiers_margin() {
 
 #[test]
 fn punctual_heartbeats_meet_the_false_positive_target() {
-    // The interval in seconds, the maximum jitter in microseconds, the false positives allowed per hour, and the hours.
+    // The interval in seconds, the maximum jitter in microseconds, the false positives allowed per hour, and
+    // the hours.
     for (seconds, late_max, allowed, hours) in
         [(1, 0, 1, 72), (1, 40, 1, 72), (1, 100, 60, 24), (10, 500, 10, 240), (60, 3_000, 1, 1_000)]
     {

@@ -88,8 +88,8 @@ async fn a_suspend_causes_no_suspicion() {
         wait(1_000).await;
         hear(seq);
     }
-    // The machine is suspended for 599.7 s while the peer runs. By its stopped clock, the next heartbeat comes 1.3 s
-    // after the last.
+    // The machine is suspended for 599.7 s while the peer runs. By its stopped clock, the next heartbeat
+    // comes 1.3 s after the last.
     wait(300).await;
     one.stood_still(Duration::from_millis(599_700));
     for seq in 4_601..=4_700 {

@@ -85,8 +85,8 @@ fn detection_never_takes_longer_than_the_maximum() {
     }
 }
 
-/// Half a week on a good LAN: jitter is under half a millisecond, and a few milliseconds for one heartbeat in a
-/// thousand.
+/// Half a week on a good LAN: jitter is under half a millisecond, and a few milliseconds for one heartbeat in
+/// a thousand.
 #[test]
 fn the_minimum_margin_prevents_false_positives_from_small_jitter() {
     let mistakes = |margin_min| {

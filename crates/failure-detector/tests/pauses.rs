@@ -10,8 +10,8 @@ const HOUR: u64 = 3_600_000;
 const PAUSE: u64 = 5_000;
 const PAUSES_AN_HOUR: u64 = 10;
 
-/// Simulates a message every 200 ms, two of every sixteen one-second heartbeats, and ten pauses per hour, during which
-/// nothing is sent. Returns the false positives of each hour.
+/// Simulates a message every 200 ms, two of every sixteen one-second heartbeats, and ten pauses per hour,
+/// during which nothing is sent. Returns the false positives of each hour.
 fn watch(monitor: &mut Monitor, hours: u64) -> Vec<u64> {
     let mut rng = Rng::from_seed(1);
     let mut pause = rng.range(0..2 * HOUR / PAUSES_AN_HOUR);

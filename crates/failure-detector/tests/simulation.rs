@@ -94,8 +94,8 @@ fn wrong(world: &World<Member>, down: Option<NodeId>) -> Vec<(NodeId, NodeId)> {
     world.alive().flat_map(mistakes).collect()
 }
 
-/// Runs until each wrong pair has been right at least once, or until the time limit. Returns the pairs that never were.
-/// Other pairs may have false positives meanwhile, if the config allows them.
+/// Runs until each wrong pair has been right at least once, or until the time limit. Returns the pairs that
+/// never were. Other pairs may have false positives meanwhile, if the config allows them.
 fn agree(
     world: &mut World<Member>,
     down: Option<NodeId>,
@@ -122,7 +122,8 @@ enum Step {
     Check(NodeId),
 }
 
-/// Totals: the crashes, the (watcher, crashed node) pairs checked, and the watchers and runs that missed the bound.
+/// Totals: the crashes, the (watcher, crashed node) pairs checked, and the watchers and runs that missed the
+/// bound.
 #[derive(Default)]
 struct Crashes {
     crashes: u64,
@@ -150,8 +151,8 @@ fn bound(crash: Time, within: Duration, pauses: &[(Time, Duration)]) -> Time {
 enum Cluster {
     /// Fifty nodes after a warm-up of a few seconds.
     Large,
-    /// Twelve nodes that target a false-positive rate and send messages. They warm up for the 300 heartbeats that are
-    /// needed before messages replace heartbeats.
+    /// Twelve nodes that target a false-positive rate and send messages. They warm up for the 300 heartbeats
+    /// that are needed before messages replace heartbeats.
     WarmedUp,
 }
 

@@ -1,4 +1,5 @@
-//! A local pause causes no suspicion, wherever it falls relative to the deadlines, and delays none indefinitely.
+//! A local pause causes no suspicion, wherever it falls relative to the deadlines, and delays none
+//! indefinitely.
 
 use std::time::Duration;
 
@@ -45,7 +46,8 @@ fn warmed_up(config: Config, phase: Duration) -> Watcher {
     watcher
 }
 
-/// One heartbeat per second, `phase` milliseconds after the local one. The learned timeout is just over an interval.
+/// One heartbeat per second, `phase` milliseconds after the local one. The learned timeout is just over an
+/// interval.
 fn warmed_up_at_one_second(phase: u64) -> Watcher {
     let watcher = warmed_up(Config::default(), Duration::from_millis(phase));
     let wait = watcher.monitor(PEER).expect("it is watched").deadline().since(ms(BEATS * 1_000 + phase));
@@ -100,7 +102,8 @@ fn planned(watcher: &Watcher) -> (Time, Duration) {
     (last, monitor.deadline().since(last).max(monitor.quality().detection.expect("it was heard")))
 }
 
-/// The latest detection time: twice the planned timeout, three pauses, and the process's lateness on one or two calls.
+/// The latest detection time: twice the planned timeout, three pauses, and the process's lateness on one or
+/// two calls.
 fn detection_deadline(wait: Duration, late: Duration) -> Duration {
     wait * 2 + late * 6
 }

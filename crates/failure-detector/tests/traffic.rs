@@ -87,7 +87,8 @@ impl Pair {
         }
     }
 
-    /// Sends messages both ways, at a random time in each step. Returns the number of heartbeats that each node sent.
+    /// Sends messages both ways, at a random time in each step. Returns the number of heartbeats that each
+    /// node sent.
     fn chat(&mut self, step: Duration, lasting: Duration) -> [u64; 2] {
         let (before, end) = (self.heartbeats, self.now + lasting);
         let mut next = self.now;

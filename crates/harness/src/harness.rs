@@ -15,10 +15,11 @@ use crate::run::node_config;
 use crate::search::Search;
 use crate::service::{Frontend, Service};
 
-/// A test of a Raft state machine and its service under simulated faults. The [crate's page](crate) has an example.
+/// A test of a Raft state machine and its service under simulated faults. The [crate's page](crate) has an
+/// example.
 ///
-/// The variables `QUORATE_SEED`, `QUORATE_SEEDS`, `QUORATE_THREADS`, `QUORATE_SHRINK` and `QUORATE_OUT` act as for
-/// [`Seeds`].
+/// The variables `QUORATE_SEED`, `QUORATE_SEEDS`, `QUORATE_THREADS`, `QUORATE_SHRINK` and `QUORATE_OUT` act
+/// as for [`Seeds`].
 #[doc(alias("deterministic simulation", "fault injection", "Jepsen"))]
 #[must_use = "call `check` to run it"]
 pub struct Harness<S: Machine> {
@@ -32,8 +33,9 @@ pub struct Harness<S: Machine> {
 }
 
 impl<S: Machine> Harness<S> {
-    /// Creates a test. `initial` makes a node's state at each start. `commands` makes a client's next command, and must
-    /// take its randomness from the [`Rng`]. Draw from a few keys, so that commands conflict.
+    /// Creates a test. `initial` makes a node's state at each start. `commands` makes a client's next
+    /// command, and must take its randomness from the [`Rng`]. Draw from a few keys, so that commands
+    /// conflict.
     pub fn new<C: Into<S::Command>>(
         initial: impl Fn() -> S + Send + Sync + 'static,
         commands: impl Fn(&mut Rng) -> C + Send + Sync + 'static,
@@ -70,7 +72,8 @@ impl<S: Machine> Harness<S> {
 
     /// Sends the calls through your [`Service`] instead of Raft's own client.
     ///
-    /// `start` runs whenever a node starts. Give background tasks to [`Boot::spawn`], so that a crash ends them.
+    /// `start` runs whenever a node starts. Give background tasks to [`Boot::spawn`], so that a crash ends
+    /// them.
     pub fn service<V: Service<S>>(
         mut self,
         start: impl Fn(&Node<S>, &Boot) -> V + Send + Sync + 'static,
@@ -80,11 +83,11 @@ impl<S: Machine> Harness<S> {
         self
     }
 
-    /// For a [`Service`] that changes a command before it proposes it, for example to add a request ID: says whether the command
-    /// in the log is the one that a client has sent. The default compares them with `==`.
+    /// For a [`Service`] that changes a command before it proposes it, for example to add a request ID: says
+    /// whether the command in the log is the one that a client has sent. The default compares them with `==`.
     ///
-    /// A serde command is inside [`Typed`](quorate_raft::state_machine::Typed): `.same_command(|sent, logged| sent.0.action ==
-    /// logged.0.action)`.
+    /// A serde command is inside [`Typed`](quorate_raft::state_machine::Typed):
+    /// `.same_command(|sent, logged| sent.0.action == logged.0.action)`.
     pub fn same_command(
         mut self,
         is_same: impl Fn(&S::Command, &S::Command) -> bool + Send + Sync + 'static,
@@ -93,37 +96,39 @@ impl<S: Machine> Harness<S> {
         self
     }
 
-    /// Ignores the order of the lists, and of the words of strings, in responses and answers, for example of keys from a `HashMap`.
+    /// Ignores the order of the lists, and of the words of strings, in responses and answers, for example of
+    /// keys from a `HashMap`.
     pub fn ignore_order(mut self) -> Self {
         self.application.tolerance.order = true;
         self
     }
 
-    /// Lets a repeated command, or one that has failed as not done, change the state in ways that no client sees, for example
-    /// by being counted. Otherwise the replicas must end as if it had not been applied.
+    /// Lets a repeated command, or one that has failed as not done, change the state in ways that no client
+    /// sees, for example by being counted. Otherwise the replicas must end as if it had not been applied.
     pub fn allow_repeats(mut self) -> Self {
         self.application.tolerance.repeats = true;
         self
     }
 
-    /// Lets the handlers of a [`Service`] wait without a limit, for example for a lock. Otherwise each must return, and each
-    /// member must give definite answers, soon after the faults have ended.
+    /// Lets the handlers of a [`Service`] wait without a limit, for example for a lock. Otherwise each must
+    /// return, and each member must give definite answers, soon after the faults have ended.
     pub fn allow_waiting(mut self) -> Self {
         self.application.tolerance.waiting = true;
         self
     }
 
-    /// Changes each node's settings, for example to turn on lease reads. The node ID, group and members must stay.
+    /// Changes each node's settings, for example to turn on lease reads. The node ID, group and members must
+    /// stay.
     pub fn configure(mut self, change: impl Fn(&mut Config) + Send + Sync + 'static) -> Self {
         self.application.configure = Box::new(change);
         self
     }
 
-    /// Restarts the nodes on a second version during each run, one at a time, while clients of both versions call them.
-    /// Some runs first upgrade a part of the nodes and roll them back.
+    /// Restarts the nodes on a second version during each run, one at a time, while clients of both versions
+    /// call them. Some runs first upgrade a part of the nodes and roll them back.
     ///
-    /// `new` supplies that version's state, generators, invariants, service and node settings. The seeds and sizes are
-    /// those of `self`.
+    /// `new` supplies that version's state, generators, invariants, service and node settings. The seeds and
+    /// sizes are those of `self`.
     ///
     /// ```
     /// use quorate_harness::{Harness, Machine, Rng};
@@ -157,8 +162,8 @@ impl<S: Machine> Harness<S> {
         self
     }
 
-    /// Sets the number of calls in a run, 1 to 1,000. The number of faults grows with it. Longer runs reach deeper
-    /// states, but take longer to check and to shrink. Default: 30.
+    /// Sets the number of calls in a run, 1 to 1,000. The number of faults grows with it. Longer runs reach
+    /// deeper states, but take longer to check and to shrink. Default: 30.
     pub fn calls(mut self, calls: usize) -> Self {
         self.size.calls = calls;
         self

@@ -1,6 +1,7 @@
 //! Checks that the clients' history is linearizable, in the order of the log.
 //!
-//! The model never tries another order, because `apply` may rely on the times and indexes of its commands going up.
+//! The model never tries another order, because `apply` may rely on the times and indexes of its commands
+//! going up.
 
 mod pairing;
 
@@ -42,7 +43,8 @@ pub(crate) fn check(journal: &mut Journal, releases: &Releases) -> Result<(), Vi
             (blamed, Violation::new("the history is linearizable", Vec::from_iter(lines).join("\n")))
         }
     };
-    // A model that is not deterministic explains nothing. Hash order can be the same by chance, hence several tries.
+    // A model that is not deterministic explains nothing. Hash order can be the same by chance, hence several
+    // tries.
     (0..16).try_for_each(|_| check_late_replay(journal, releases))?;
     journal.blamed = blamed;
     Err(violation)

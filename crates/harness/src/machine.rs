@@ -19,8 +19,9 @@ use crate::report::text::{short, sorted};
 
 /// A state machine that the harness can test. It is implemented for each type that meets the bounds.
 ///
-/// Derive `Clone`, `PartialEq` and `Debug` for the state, `PartialEq` and `Debug` for the command, and `Debug` for the
-/// response, query and answer. `PartialEq` decides whether replicas agree, so it must ignore any cache in the state.
+/// Derive `Clone`, `PartialEq` and `Debug` for the state, `PartialEq` and `Debug` for the command, and
+/// `Debug` for the response, query and answer. `PartialEq` decides whether replicas agree, so it must ignore
+/// any cache in the state.
 pub trait Machine:
     client::Service
     + StateMachine<Command: PartialEq + Debug, Response: Debug>

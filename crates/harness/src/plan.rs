@@ -93,7 +93,8 @@ impl Plan {
         // Swarm testing: each run has its own subset of the faults, at its own rate.
         let faults = Vec::from_iter(FAULTS.into_iter().filter(|_| rng.chance(500_000)));
         let fault_chance = [100_000, 200_000, 300_000][rng.index(3)];
-        // A constant latency shrinks best, because a message's delay then does not depend on earlier messages.
+        // A constant latency shrinks best, because a message's delay then does not depend on earlier
+        // messages.
         let latency = [ms(1)..ms(1), ms(3)..ms(3), ms(1)..ms(10)][rng.index(3)].clone();
         for number in 0..size.calls {
             // Bursts make calls overlap.
@@ -111,7 +112,8 @@ impl Plan {
                 let fault = faults[rng.index(faults.len())];
                 let aims_at_leader = rng.chance(400_000);
                 let kind = StepKind::Fault { fault, aims_at_leader, lasting: ms(rng.range(50..2000)) };
-                // The fault strikes within a few round trips of the call, at the node that a service's client calls.
+                // The fault strikes within a few round trips of the call, at the node that a service's client
+                // calls.
                 let delay = rng.duration(Duration::ZERO..8 * (latency.start + latency.end) / 2);
                 steps.push(Step { at: at + delay, slot, kind });
             }
@@ -152,8 +154,8 @@ impl Plan {
         }
     }
 
-    /// Delta debugging (Zeller and Hildebrandt, *Simplifying and Isolating Failure-Inducing Input*, TSE 2002). The
-    /// remaining steps keep their times.
+    /// Delta debugging (Zeller and Hildebrandt, *Simplifying and Isolating Failure-Inducing Input*, TSE
+    /// 2002). The remaining steps keep their times.
     fn remove_chunks(&mut self, adopt: &mut impl FnMut(&mut Self, Self) -> bool) {
         let mut length = self.steps.len();
         while length > 0 {
@@ -173,8 +175,8 @@ impl Plan {
         }
     }
 
-    /// Early steps often matter only because they decide which node leads. So this tries the later steps alone, aimed
-    /// at each node in turn.
+    /// Early steps often matter only because they decide which node leads. So this tries the later steps
+    /// alone, aimed at each node in turn.
     fn remove_prelude(&mut self, adopt: &mut impl FnMut(&mut Self, Self) -> bool) -> bool {
         let nodes = self.size.nodes;
         let count = self.steps.len();
@@ -192,7 +194,8 @@ impl Plan {
     }
 }
 
-/// Restarts each node on the new version. Two in five runs first do so for some canaries, and roll those back.
+/// Restarts each node on the new version. Two in five runs first do so for some canaries, and roll those
+/// back.
 fn upgrade(rng: &mut Rng, start: Duration, nodes: usize) -> impl Iterator<Item = Step> + use<> {
     let pace = ms(rng.range(50..700));
     let canaries = if rng.chance(400_000) { 1 + rng.index(nodes - 1) } else { 0 };

@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use crate::Harness;
 use crate::machine::CODEC;
 
-/// A [`Shard`] that the harness can test. It is implemented for each type that meets the bounds, which are those of
-/// [`Machine`](crate::Machine).
+/// A [`Shard`] that the harness can test. It is implemented for each type that meets the bounds, which are
+/// those of [`Machine`](crate::Machine).
 pub trait TestShard:
     Shard<Command: PartialEq + Debug, Response: Debug, Query: Debug, Answer: Debug> + Clone + PartialEq + Debug
 {
@@ -56,11 +56,11 @@ pub enum RangeCommand<C> {
 }
 
 impl<S: TestShard> Harness<Ranges<S>> {
-    /// Creates a test of a `quorate-sharded` state machine (feature `sharded`). `commands` makes a key and a command for it. Ranges split
-    /// at those keys, and merge, between the commands.
+    /// Creates a test of a `quorate-sharded` state machine (feature `sharded`). `commands` makes a key and a
+    /// command for it. Ranges split at those keys, and merge, between the commands.
     ///
-    /// Besides the [usual properties](crate#guarantees), it checks that `split` and `merge` lose no key, that `apply` stays in its range,
-    /// and that each response and answer is that of a state that has never split.
+    /// Besides the [usual properties](crate#guarantees), it checks that `split` and `merge` lose no key, that
+    /// `apply` stays in its range, and that each response and answer is that of a state that has never split.
     ///
     /// ```
     /// use quorate_harness::{Harness, Ranges, TestShard};
@@ -109,8 +109,8 @@ impl<S: TestShard> Harness<Ranges<S>> {
         self
     }
 
-    /// Lets responses and answers depend on where the ranges have split, as a counter for each range does, or a scan that does not check
-    /// `Context::contains`.
+    /// Lets responses and answers depend on where the ranges have split, as a counter for each range does, or
+    /// a scan that does not check `Context::contains`.
     pub fn allow_range_state(mut self) -> Self {
         self.application.initial = Box::new(|| Ranges::new(None));
         self

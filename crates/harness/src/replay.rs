@@ -7,7 +7,8 @@ use crate::machine::{CallKind, State};
 use crate::release::Releases;
 use crate::report::text::{contrast, order_hint};
 
-/// Applies the whole log again, as a replica that starts now would. The run's replicas may have agreed by chance.
+/// Applies the whole log again, as a replica that starts now would. The run's replicas may have agreed by
+/// chance.
 pub(crate) fn check_late_replay(journal: &Journal, releases: &Releases) -> Result<(), Violation> {
     let mut state = releases.newest().initial();
     for entry in journal.log.values() {
@@ -22,7 +23,8 @@ pub(crate) fn check_late_replay(journal: &Journal, releases: &Releases) -> Resul
     Ok(())
 }
 
-/// Applies the log in pairs, and in batches that are as long as possible. The nodes of a run apply one command at a time.
+/// Applies the log in pairs, and in batches that are as long as possible. The nodes of a run apply one
+/// command at a time.
 pub(crate) fn check_batches(journal: &Journal, releases: &Releases) -> Result<(), Violation> {
     let log = Vec::from_iter(journal.log.values());
     for size in [2, usize::MAX] {

@@ -68,8 +68,8 @@ impl Report {
         self.difference.is_none() && self.property() != REPLAY
     }
 
-    /// All events of the shrunk run, as an HTML page with a lane for each node, which opens at the failure. It has no script
-    /// and loads nothing.
+    /// All events of the shrunk run, as an HTML page with a lane for each node, which opens at the failure.
+    /// It has no script and loads nothing.
     pub fn timeline(&self) -> String {
         timeline::page(self)
     }

@@ -143,7 +143,8 @@ fn observe(cluster: &Cluster<Hosts>) {
     });
 }
 
-/// Returns the call's error. A client makes one call at a time, so that its messages show which node served the call.
+/// Returns the call's error. A client makes one call at a time, so that its messages show which node served
+/// the call.
 async fn call(
     cluster: &Cluster<Hosts>,
     preferred: usize,

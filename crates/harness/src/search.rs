@@ -25,9 +25,11 @@ pub(crate) struct Search {
     /// A failure that is not deterministic may not recur, so the first run is kept.
     failures: Mutex<BTreeMap<u64, Recording>>,
     inconclusive: Mutex<BTreeMap<u64, String>>,
-    /// For each variant of the commands and queries, its failed calls and one error. `None` once a call has succeeded.
+    /// For each variant of the commands and queries, its failed calls and one error. `None` once a call has
+    /// succeeded.
     untested: Mutex<BTreeMap<String, Option<(usize, String)>>>,
-    /// The first runs, whose logs are replayed at the end. A clock that counts whole seconds has moved by then.
+    /// The first runs, whose logs are replayed at the end. A clock that counts whole seconds has moved by
+    /// then.
     early: Mutex<BTreeMap<u64, SharedJournal>>,
 }
 

@@ -23,12 +23,12 @@ use crate::report::text::short;
 
 /// The code that handles requests on each node, such as the body of an HTTP handler.
 ///
-/// A simulated client sends each request once, to a random member. To its clients, the service must behave as the state
-/// machine does: each command takes effect at most once, and each query is linearizable. When a client gives up, half of
-/// the runs drop the handler's future, and the others let it run on.
+/// A simulated client sends each request once, to a random member. To its clients, the service must behave as
+/// the state machine does: each command takes effect at most once, and each query is linearizable. When a
+/// client gives up, half of the runs drop the handler's future, and the others let it run on.
 ///
-/// The harness finds a command's log entry by [comparing commands](crate::Harness::same_command). The service may
-/// also propose commands of its own, if they differ from those that the generator makes.
+/// The harness finds a command's log entry by [comparing commands](crate::Harness::same_command). The service
+/// may also propose commands of its own, if they differ from those that the generator makes.
 ///
 /// ```
 /// use quorate_harness::raft::Node;

@@ -1,4 +1,5 @@
-//! Checks that an upgrade could be rolled back or committed after an entry of the old version, even if the run does neither there.
+//! Checks that an upgrade could be rolled back or committed after an entry of the old version, even if the
+//! run does neither there.
 
 use quorate_core::schema::Dropped;
 use quorate_sim::Violation;

@@ -1,4 +1,5 @@
-//! A sharded state machine with an index beside its values, and the mistakes that its split and merge can make.
+//! A sharded state machine with an index beside its values, and the mistakes that its split and merge can
+//! make.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,4 +1,5 @@
-//! Monitoring and stopping a [`Member`](crate::Member), a [`Lease`](crate::Lease) or a [`Mirror`], with the traits that all quorate crates share.
+//! Monitoring and stopping a [`Member`](crate::Member), a [`Lease`](crate::Lease) or a [`Mirror`], with the
+//! traits that all quorate crates share.
 
 #[doc(no_inline)]
 pub use quorate_raft::handle::{

@@ -26,8 +26,8 @@ use crate::{Error, Keys, Kv, Store, Watch};
 
 /// A replica of the store, in this process. It dereferences to a [`Kv`], and serves remote ones.
 ///
-/// It stops at [`Handle::shutdown`], or when it and all that came from it have been dropped. Its status, events and health
-/// are those of its [Raft node](Self::node).
+/// It stops at [`Handle::shutdown`], or when it and all that came from it have been dropped. Its status,
+/// events and health are those of its [Raft node](Self::node).
 #[derive(Clone, Debug)]
 pub struct Member {
     kv: Kv,
@@ -46,8 +46,8 @@ impl Member {
     /// Starts a member that keeps its data in memory. The arguments are those of [`Node::start`].
     ///
     /// It does not wait for the other members. The first calls do, within their timeout. The store's own
-    /// [limits](crate::Limits) take the place of `Config::snapshot_bytes_max`. `Config::quarantine` and the divergence check,
-    /// which compares the replicas' states, are always on.
+    /// [limits](crate::Limits) take the place of `Config::snapshot_bytes_max`. `Config::quarantine` and the
+    /// divergence check, which compares the replicas' states, are always on.
     ///
     /// ```
     /// use std::sync::Arc;
@@ -92,7 +92,8 @@ impl Member {
         config.snapshot_bytes_max = u64::MAX;
         config.quarantine = true;
         config.divergence_check_interval.get_or_insert(DIVERGENCE_CHECK_INTERVAL);
-        // Raft must not commit the store's version by itself, because that rules out a downgrade. `Maintenance` commits it on demand.
+        // Raft must not commit the store's version by itself, because that rules out a downgrade.
+        // `Maintenance` commits it on demand.
         let may_commit_version = !config.manual_version_commit;
         config.manual_version_commit = true;
         #[cfg(feature = "metrics")]
@@ -100,7 +101,8 @@ impl Member {
         let signals = Signals { next_expiry: store.next_expiry(), refusals: store.refusals() };
         let options = store.options;
         let node = Node::start(config, log, store, transport).await?;
-        // After a restore, the revision must pass those that the restore has lost, before any client is served.
+        // After a restore, the revision must pass those that the restore has lost, before any client is
+        // served.
         let advanced =
             if options.has_monotonic_revisions { maintenance::advance_revision(&node).await } else { Ok(()) };
         let member = advanced.and_then(|()| Self::serve(&node, server, options, signals, may_commit_version));
@@ -110,8 +112,8 @@ impl Member {
         member
     }
 
-    /// Starts the client server and the background tasks. Unlike `start_with`, this function is not generic, so
-    /// that they are compiled only in this crate.
+    /// Starts the client server and the background tasks. Unlike `start_with`, this function is not generic,
+    /// so that they are compiled only in this crate.
     fn serve(
         node: &Node<Store>,
         server: ServerConfig,
@@ -147,17 +149,18 @@ impl Member {
         &self.node
     }
 
-    /// Sends remote clients to the other members, and waits for their open calls, as [`Server::drain`] does. Call it just
-    /// before a planned stop.
+    /// Sends remote clients to the other members, and waits for their open calls, as [`Server::drain`] does.
+    /// Call it just before a planned stop.
     pub async fn drain(&self) {
         self.services.server.drain().await;
     }
 
-    /// Returns this member's unused [disk space](crate::manual::operations#disk-space) to the file system. It cuts the history to
-    /// its limit, compacts the log, and copies the store to a new file. The log keeps its segments for reuse;
-    /// [`Log::open_with`](crate::Log::open_with) makes them smaller.
+    /// Returns this member's unused [disk space](crate::manual::operations#disk-space) to the file system. It
+    /// cuts the history to its limit, compacts the log, and copies the store to a new file. The log keeps its
+    /// segments for reuse; [`Log::open_with`](crate::Log::open_with) makes them smaller.
     ///
-    /// The member answers no call during the copy, so call it on one member at a time, and move the leadership away first.
+    /// The member answers no call during the copy, so call it on one member at a time, and move the
+    /// leadership away first.
     ///
     /// # Cancel safety
     ///

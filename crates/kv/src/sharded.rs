@@ -21,11 +21,11 @@
 //!
 //! # Limits
 //!
-//! - All keys of a transaction or a deletion must be in one range. Set [`Config::colocation`] to keep the keys with one
-//!   prefix together, because a range can otherwise split between any two. A call across ranges fails with
-//!   [`Error::CrossRange`] and changes nothing.
-//! - Each range counts its own revisions. Those of one key only grow, but those of two keys cannot be compared. They
-//!   repeat after a restore or a forced recovery, so do not use them as fencing tokens.
+//! - All keys of a transaction or a deletion must be in one range. Set [`Config::colocation`] to keep the
+//!   keys with one prefix together, because a range can otherwise split between any two. A call across ranges
+//!   fails with [`Error::CrossRange`] and changes nothing.
+//! - Each range counts its own revisions. Those of one key only grow, but those of two keys cannot be
+//!   compared. They repeat after a restore or a forced recovery, so do not use them as fencing tokens.
 //! - A scan is no snapshot. There are no watches and no leases, and the data is in memory.
 
 use std::sync::Arc;
@@ -49,8 +49,8 @@ use crate::{Entry, Error, Keys, Op, Revision, Txn};
 /// One process of a sharded store.
 pub type Server = quorate_sharded::Server<Range>;
 
-/// A client of a sharded store. Its calls act as those of [`Kv`](crate::Kv), and fail with [`Error::Sharded`] if a range does
-/// not answer.
+/// A client of a sharded store. Its calls act as those of [`Kv`](crate::Kv), and fail with [`Error::Sharded`]
+/// if a range does not answer.
 #[derive(Clone, Debug)]
 pub struct ShardedKv(Client<Range>);
 

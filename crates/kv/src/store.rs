@@ -1,7 +1,8 @@
 //! The replicated state machine.
 //!
-//! From the top: `Machine` adapts it to Raft. `state`, `leases` and `reads` implement the commands and queries on the `rows` of
-//! one ordered map, `tables`. That map is a `buffer` in memory, alone or in front of a file (`disk`).
+//! From the top: `Machine` adapts it to Raft. `state`, `leases` and `reads` implement the commands and
+//! queries on the `rows` of one ordered map, `tables`. That map is a `buffer` in memory, alone or in front of
+//! a file (`disk`).
 
 mod ages;
 mod buffer;
@@ -77,7 +78,8 @@ pub(crate) struct Options {
 /// The result of a rewrite of the file, which has started.
 pub(crate) type Rewrite = oneshot::Receiver<io::Result<()>>;
 
-/// The store as a `DiskStateMachine`. It is a private type, so that users cannot call those methods on a [`Store`].
+/// The store as a `DiskStateMachine`. It is a private type, so that users cannot call those methods on a
+/// [`Store`].
 struct Machine {
     state: State,
     is_restoring: bool,
@@ -103,14 +105,16 @@ impl Store {
     /// For a single node: opens or creates a store in a redb file, which can be larger than memory. The call
     /// blocks.
     ///
-    /// `cache_bytes` is the memory to spend on caching. redb gets an eighth of it, because per-thread allocator arenas
-    /// multiply its cache. The file belongs to one Raft log: keep, move and delete them together.
+    /// `cache_bytes` is the memory to spend on caching. redb gets an eighth of it, because per-thread
+    /// allocator arenas multiply its cache. The file belongs to one Raft log: keep, move and delete them
+    /// together.
     ///
     /// A file of release 0.1.2 is verified and converted, after which that release refuses it.
     ///
     /// # Errors
     ///
-    /// If the file cannot be read or written, is open in another process, is found to be corrupt, or is not such a store.
+    /// If the file cannot be read or written, is open in another process, is found to be corrupt, or is not
+    /// such a store.
     #[cfg(feature = "redb")]
     #[cfg_attr(docsrs, doc(cfg(feature = "redb")))]
     pub fn open(path: impl AsRef<std::path::Path>, cache_bytes: usize) -> io::Result<Self> {
@@ -120,11 +124,13 @@ impl Store {
     /// For a member of a cluster: like [`open`](Self::open), but a member whose file is corrupt or lost
     /// starts, and [copies the data from a peer](crate::manual::operations#damage).
     ///
-    /// Both forms keep a file `NAME.marker` beside the store. Without it, a missing file counts as a wrong path.
+    /// Both forms keep a file `NAME.marker` beside the store. Without it, a missing file counts as a wrong
+    /// path.
     ///
     /// # Errors
     ///
-    /// If the file cannot be read or written, is open in another process, or belongs to another program or a newer release.
+    /// If the file cannot be read or written, is open in another process, or belongs to another program or a
+    /// newer release.
     #[cfg(feature = "redb")]
     #[cfg_attr(docsrs, doc(cfg(feature = "redb")))]
     pub fn open_healing(path: impl AsRef<std::path::Path>, cache_bytes: usize) -> io::Result<Self> {
@@ -163,12 +169,13 @@ impl Store {
         Self { machine, options: Options::default() }
     }
 
-    /// Makes revisions, and so fencing tokens, keep growing after a [restore](crate::manual::operations#back-up-and-restore) or a
-    /// forced recovery. Without it, the revisions of the lost writes are used again.
+    /// Makes revisions, and so fencing tokens, keep growing after a
+    /// [restore](crate::manual::operations#back-up-and-restore) or a forced recovery. Without it, the
+    /// revisions of the lost writes are used again.
     ///
-    /// The first member of such a cluster moves the revision to the wall clock in microseconds before it serves. Earlier
-    /// revisions then count as compacted. Earlier leases cannot be renewed, and their holders' guards fail, unless the member has
-    /// already served without this option.
+    /// The first member of such a cluster moves the revision to the wall clock in microseconds before it
+    /// serves. Earlier revisions then count as compacted. Earlier leases cannot be renewed, and their
+    /// holders' guards fail, unless the member has already served without this option.
     #[must_use]
     #[doc(alias("bump revision", "mark compacted"))]
     pub fn with_monotonic_revisions(mut self) -> Self {
@@ -176,11 +183,13 @@ impl Store {
         self
     }
 
-    /// Keeps the history for `age`, and drops it soon after. [`Limits::history_bytes_max`](crate::Limits::history_bytes_max) still
-    /// bounds it, so raise that to hold the writes of this time.
+    /// Keeps the history for `age`, and drops it soon after.
+    /// [`Limits::history_bytes_max`](crate::Limits::history_bytes_max) still bounds it, so raise that to hold
+    /// the writes of this time.
     ///
-    /// The leader's value counts, so set it on all members. It takes effect once no member runs release 0.1.2, and none can go
-    /// back afterwards. In an upgraded cluster that has not committed the store's version 2, a restart keeps revisions longer.
+    /// The leader's value counts, so set it on all members. It takes effect once no member runs release
+    /// 0.1.2, and none can go back afterwards. In an upgraded cluster that has not committed the store's
+    /// version 2, a restart keeps revisions longer.
     #[must_use]
     #[doc(alias("retention", "auto compaction", "periodic"))]
     pub fn with_history_age(mut self, age: Duration) -> Self {
@@ -188,10 +197,11 @@ impl Store {
         self
     }
 
-    /// Has this member set [`Limits::history_bytes_max`](crate::Limits::history_bytes_max) each time that it becomes the leader.
+    /// Has this member set [`Limits::history_bytes_max`](crate::Limits::history_bytes_max) each time that it
+    /// becomes the leader.
     ///
-    /// Give all members the same value. A limit that is set through a call then lasts only until the next election. As for
-    /// [`with_history_age`](Self::with_history_age), no member may run release 0.1.2.
+    /// Give all members the same value. A limit that is set through a call then lasts only until the next
+    /// election. As for [`with_history_age`](Self::with_history_age), no member may run release 0.1.2.
     #[must_use]
     pub fn with_history_bytes_max(mut self, bytes: u64) -> Self {
         self.options.history_bytes_max = Some(bytes);
@@ -262,7 +272,8 @@ impl Machine {
         }
     }
 
-    /// Version 2 lets the file take format 3. Release 0.1.4 can run neither, so a member can go back until the same moment.
+    /// Version 2 lets the file take format 3. Release 0.1.4 can run neither, so a member can go back until
+    /// the same moment.
     fn raise_version(&mut self, versions: &RangeInclusive<u32>) -> io::Result<()> {
         if versions.contains(&VERSION_2) {
             self.state.tables.set(rows::VALUE_LOG.into(), Some(Bytes::new()))?;
@@ -277,7 +288,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Updates the metrics and the next expiry of a lease. It wakes the member's clock task only if the expiry has come closer.
+    /// Updates the metrics and the next expiry of a lease. It wakes the member's clock task only if the
+    /// expiry has come closer.
     fn publish(&self) {
         #[cfg(feature = "metrics")]
         if let Some(metrics) = &self.metrics {
@@ -339,7 +351,8 @@ impl DiskStateMachine for Machine {
         for (StoreCommand(command), context) in batch.into_iter().zip(context) {
             let reply = match self.execute(command, context) {
                 Ok(reply) => reply,
-                // The other replicas apply this command, so a local failure must stop the node instead of becoming a reply.
+                // The other replicas apply this command, so a local failure must stop the node instead of
+                // becoming a reply.
                 Err(Refusal::Storage(cause)) => {
                     self.check_damage()?;
                     return Err(io::Error::other(cause));
@@ -572,10 +585,11 @@ impl fmt::Debug for Store {
     }
 }
 
-/// The application version that adds `Command::Compact`, `Command::Advance`, `Command::ChangeLimits` and `Command::Batch`.
+/// The application version that adds `Command::Compact`, `Command::Advance`, `Command::ChangeLimits` and
+/// `Command::Batch`.
 pub(crate) const VERSION_1: u32 = 1;
-/// The application version that adds `Command::ExemptTxn`, `Command::ExemptGrant`, `Command::SampleRevision` and the file's
-/// format 3.
+/// The application version that adds `Command::ExemptTxn`, `Command::ExemptGrant`, `Command::SampleRevision`
+/// and the file's format 3.
 pub(crate) const VERSION_2: u32 = 2;
 
 #[cfg(test)]

@@ -146,7 +146,8 @@ async fn serve(role: &str) -> Result<String, Box<dyn Error>> {
     }
 }
 
-/// Reads all of this member's data again and again. It panics at a wrong answer, and prints each change of health.
+/// Reads all of this member's data again and again. It panics at a wrong answer, and prints each change of
+/// health.
 async fn report(member: &Member) {
     let mut last = String::new();
     loop {

@@ -12,8 +12,9 @@ use crate::Error;
 /// Most deployments set only [`seeds`](Self::seeds) and [`metadata`](Self::metadata). On a WAN, also call
 /// [`with_probe_interval`](Self::with_probe_interval).
 ///
-/// Nodes need not agree on any field. Give them the same timing, or the least patient nodes decide when a member has
-/// failed. Each interval and timeout must be between 1 ms and 30 days. Below, `n` is the number of members.
+/// Nodes need not agree on any field. Give them the same timing, or the least patient nodes decide when a
+/// member has failed. Each interval and timeout must be between 1 ms and 30 days. Below, `n` is the number of
+/// members.
 ///
 /// ```
 /// use std::time::Duration;
@@ -36,17 +37,18 @@ use crate::Error;
 )]
 #[non_exhaustive]
 pub struct Config {
-    /// The addresses of up to 32 nodes to join through. The list may include this node. Default: none, which starts a
-    /// new cluster.
+    /// The addresses of up to 32 nodes to join through. The list may include this node. Default: none, which
+    /// starts a new cluster.
     pub seeds: Vec<String>,
-    /// What other members see as [`Member::metadata`](crate::Member::metadata), up to [`METADATA_MAX`] bytes. Default:
-    /// empty.
+    /// What other members see as [`Member::metadata`](crate::Member::metadata), up to [`METADATA_MAX`] bytes.
+    /// Default: empty.
     pub metadata: Bytes,
-    /// The time between this node's probes. A shorter one detects failures sooner and sends more. Default: 1 s.
+    /// The time between this node's probes. A shorter one detects failures sooner and sends more. Default: 1
+    /// s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub probe_interval: Duration,
-    /// How long a direct probe waits before other members are asked to probe. It must be less than `probe_interval`,
-    /// and should exceed the round-trip time. Default: 500 ms.
+    /// How long a direct probe waits before other members are asked to probe. It must be less than
+    /// `probe_interval`, and should exceed the round-trip time. Default: 500 ms.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub probe_timeout: Duration,
     /// How many members are asked to probe, from 0 to 16. More tolerate more broken links. Default: 3.
@@ -56,15 +58,16 @@ pub struct Config {
     pub gossip_interval: Duration,
     /// How many members each round of gossip goes to, from 1 to 16. Default: 3.
     pub gossip_fanout: u32,
-    /// A node sends each change this many times `log10(n + 1)`, rounded up. From 1 to 16. With fewer, more changes
-    /// have to wait for a full sync. Default: 4.
+    /// A node sends each change this many times `log10(n + 1)`, rounded up. From 1 to 16. With fewer, more
+    /// changes have to wait for a full sync. Default: 4.
     pub retransmit_multiplier: u32,
-    /// A suspect has at least this many probe intervals times `max(1, log10(n))` to refute. From 1 to 100. More give
-    /// fewer false positives and slower detection. Default: 4.
+    /// A suspect has at least this many probe intervals times `max(1, log10(n))` to refute. From 1 to 100.
+    /// More give fewer false positives and slower detection. Default: 4.
     pub suspicion_multiplier: u32,
     /// A suspicion that no other member confirms lasts this many times longer, from 1 to 100. Default: 6.
     pub suspicion_max_multiplier: u32,
-    /// The largest factor by which a node that misses replies slows its own probes, from 1 to 100. Default: 8.
+    /// The largest factor by which a node that misses replies slows its own probes, from 1 to 100.
+    /// Default: 8.
     pub health_multiplier_max: u32,
     /// The longest time between full syncs, which repair lost gossip and heal partitions. Default: 30 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
@@ -75,12 +78,12 @@ pub struct Config {
     /// How long a leave, a removal or a flush waits for an acknowledgement. Default: 2 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub leave_timeout: Duration,
-    /// How long a failed or departed member is remembered. A longer partition heals only through the seeds. Default:
-    /// 1 hour.
+    /// How long a failed or departed member is remembered. A longer partition heals only through the seeds.
+    /// Default: 1 hour.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub tombstone_retention: Duration,
-    /// How many other nodes are tracked, from 1 to 100,000. At the limit a new member replaces the oldest tombstone, or
-    /// is ignored if there is none. Default: 10,000.
+    /// How many other nodes are tracked, from 1 to 100,000. At the limit a new member replaces the oldest
+    /// tombstone, or is ignored if there is none. Default: 10,000.
     pub members_max: u32,
 }
 
@@ -99,8 +102,8 @@ impl Config {
         self
     }
 
-    /// Sets `probe_interval`, and with it `probe_timeout`, `gossip_interval` and `sync_interval` in their default
-    /// proportions.
+    /// Sets `probe_interval`, and with it `probe_timeout`, `gossip_interval` and `sync_interval` in their
+    /// default proportions.
     #[must_use]
     pub fn with_probe_interval(mut self, interval: Duration) -> Self {
         self.probe_interval = interval;

@@ -67,14 +67,15 @@ pub enum Error {
         "metadata key {0:?} not claimed: it has an owner on this node; use that `MetadataKey` or drop it"
     )]
     KeyTaken(String),
-    /// No member answered within [`leave_timeout`](crate::Config::leave_timeout). The change still spreads by gossip
-    /// while this node runs.
+    /// No member answered within [`leave_timeout`](crate::Config::leave_timeout). The change still spreads by
+    /// gossip while this node runs.
     #[error("outcome unknown: no member acknowledged the change; it spreads if this node reaches one later")]
     Unacknowledged,
 }
 
 impl Error {
-    /// Whether the failed call took effect. A join that has timed out is unknown, because the node keeps trying.
+    /// Whether the failed call took effect. A join that has timed out is unknown, because the node keeps
+    /// trying.
     pub const fn outcome(&self) -> Outcome {
         match self {
             Self::Config { .. } | Self::MetadataTooLarge { .. } | Self::Register(_) => Outcome::NotDone,

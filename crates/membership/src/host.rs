@@ -62,7 +62,8 @@ pub(crate) struct SwimHost {
     members_changed: bool,
     is_passive: bool,
     publisher: Publisher<MembershipStatus, Event>,
-    /// Held until the turn's snapshot is published, so that a subscriber's `members` is never older than its event.
+    /// Held until the turn's snapshot is published, so that a subscriber's `members` is never older than its
+    /// event.
     pending_events: Vec<Event>,
 }
 
@@ -140,8 +141,8 @@ impl SwimHost {
         self.requests.insert(key, task);
     }
 
-    /// Makes one request, and gives the core its response. A seed's name may lead to another node that is still joining,
-    /// so a few more of its addresses are asked as well.
+    /// Makes one request, and gives the core its response. A seed's name may lead to another node that is
+    /// still joining, so a few more of its addresses are asked as well.
     fn sync(
         &mut self,
         to: Option<NodeId>,
@@ -294,7 +295,8 @@ impl Host for SwimHost {
         if self.members.borrow().len() > members_max as usize {
             tracing::warn!(members_max, "the member table is full, so new members are ignored");
         }
-        // Another protocol may need the address, so it is removed only if the transport would keep dialling it.
+        // Another protocol may need the address, so it is removed only if the transport would keep dialling
+        // it.
         let transport = self.packets.transport();
         for node in
             self.addressed.iter().filter(|node| !core.knows(**node) && !transport.suspend_peer(**node))
@@ -326,7 +328,8 @@ impl Drop for SwimHost {
     }
 }
 
-/// Reports a duplicate ID that the core cannot see, because peers refuse this process in favour of a newer one.
+/// Reports a duplicate ID that the core cannot see, because peers refuse this process in favour of a newer
+/// one.
 async fn report_refusals(id: NodeId, mut peers: PeerEvents, publisher: Publisher<MembershipStatus, Event>) {
     let mut was_refused = false;
     while let Some(event) = peers.next().await {

@@ -117,16 +117,19 @@ pub enum Event {
     /// A member did not refute a suspicion in time, and was removed.
     #[doc(alias("dead", "down"))]
     Failed(Member),
-    /// A member left gracefully, or a member or failed node was [removed](crate::Membership::remove) by force.
+    /// A member left gracefully, or a member or failed node was [removed](crate::Membership::remove) by
+    /// force.
     Left(Member),
-    /// Another process uses the local node's ID. The cluster ignores this one until the other fails or leaves.
+    /// Another process uses the local node's ID. The cluster ignores this one until the other fails or
+    /// leaves.
     #[doc(alias = "duplicate")]
     #[non_exhaustive]
     Conflict {
         /// The other process's address. It is not known if the transport refused this process.
         address: Option<String>,
     },
-    /// The subscriber fell behind and lost events. Read [`Membership::members`](crate::Membership::members) again.
+    /// The subscriber fell behind and lost events. Read [`Membership::members`](crate::Membership::members)
+    /// again.
     #[non_exhaustive]
     Lagged {
         /// The number of lost events.

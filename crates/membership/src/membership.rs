@@ -20,8 +20,8 @@ use crate::{Config, Error, Event, Members, MembershipStatus};
 
 /// A running member of a gossip cluster. The [crate page](crate) has an example.
 ///
-/// It gives each member's address to the transport, so other protocols on that transport can send to any member.
-/// Clones share the node. Dropping the last one starts a [`leave`](Self::leave) in the background.
+/// It gives each member's address to the transport, so other protocols on that transport can send to any
+/// member. Clones share the node. Dropping the last one starts a [`leave`](Self::leave) in the background.
 #[doc(alias("memberlist", "gossip", "cluster"))]
 #[derive(Clone, Debug)]
 #[must_use = "dropping a membership leaves the cluster"]
@@ -66,8 +66,9 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// As for [`Config::validate`]. [`Error::Config`] if the transport advertises no address, or a wildcard such as
-    /// `0.0.0.0`, or if there are seeds and the transport cannot dial. [`Error::Register`] if the transport is shut down or already has a `Membership`.
+    /// As for [`Config::validate`]. [`Error::Config`] if the transport advertises no address, or a wildcard
+    /// such as `0.0.0.0`, or if there are seeds and the transport cannot dial. [`Error::Register`] if the
+    /// transport is shut down or already has a `Membership`.
     ///
     /// # Panics
     ///
@@ -88,7 +89,8 @@ impl Membership {
         Ok(Self(Arc::new(Inner { id, driver, published, metadata: Mutex::new(metadata) })))
     }
 
-    /// Waits until this node has met another member. A node with no seed but itself is a new cluster, and has joined.
+    /// Waits until this node has met another member. A node with no seed but itself is a new cluster, and has
+    /// joined.
     ///
     /// # Cancel safety
     ///
@@ -96,7 +98,8 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// [`Error::NotJoined`] after `timeout`, with the cause for each seed. [`Error::NotQueued`] if the node stopped.
+    /// [`Error::NotJoined`] after `timeout`, with the cause for each seed. [`Error::NotQueued`] if the node
+    /// stopped.
     pub async fn joined(&self, timeout: Duration) -> Result<(), Error> {
         let mut status = self.0.published.observer.receiver().clone();
         let joined = async { in_order(status.wait_for(MembershipStatus::has_joined)).await.map(drop) };
@@ -110,8 +113,8 @@ impl Membership {
         }
     }
 
-    /// Merges this node's cluster with that of the node at `address`, and returns that node's ID. Once it returns,
-    /// [`members`](Self::members) has the other node's members, and that node knows this one.
+    /// Merges this node's cluster with that of the node at `address`, and returns that node's ID. Once it
+    /// returns, [`members`](Self::members) has the other node's members, and that node knows this one.
     ///
     /// It makes one attempt of at most [`Config::sync_timeout`], and does not add the address to the seeds.
     ///
@@ -171,15 +174,16 @@ impl Membership {
 
     /// Yields each change from now on. Read [`members`](Self::members) after this call to miss none.
     ///
-    /// A reader that is more than 4,096 events behind gets [`Event::Lagged`]. The stream ends when the node stops.
+    /// A reader that is more than 4,096 events behind gets [`Event::Lagged`]. The stream ends when the node
+    /// stops.
     #[doc(alias = "subscribe")]
     pub fn events(&self) -> BoxStream<'static, Event> {
         let events = self.0.published.observer.events();
         events.map(|event| event.unwrap_or_else(|lagged| Event::Lagged { count: lagged.missed })).boxed()
     }
 
-    /// Replaces this node's [plain metadata](crate::Member::metadata) without waiting, and leaves its keys alone. Other
-    /// members may skip a value that is soon replaced.
+    /// Replaces this node's [plain metadata](crate::Member::metadata) without waiting, and leaves its keys
+    /// alone. Other members may skip a value that is soon replaced.
     ///
     /// # Errors
     ///
@@ -189,10 +193,12 @@ impl Membership {
         self.0.change_metadata(|metadata| metadata.plain = plain)
     }
 
-    /// Becomes the only owner of a metadata key on this node, so that parts of a program cannot overwrite each other.
+    /// Becomes the only owner of a metadata key on this node, so that parts of a program cannot overwrite
+    /// each other.
     ///
-    /// The keys and the plain metadata share [`METADATA_MAX`](crate::METADATA_MAX) bytes. The keyed form takes 6 of them,
-    /// and each key 4 more than its name and value. Other quorate crates claim names that begin with `quorate.`.
+    /// The keys and the plain metadata share [`METADATA_MAX`](crate::METADATA_MAX) bytes. The keyed form
+    /// takes 6 of them, and each key 4 more than its name and value. Other quorate crates claim names that
+    /// begin with `quorate.`.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -223,8 +229,9 @@ impl Membership {
         Ok(MetadataKey { node: Arc::downgrade(&self.0), key })
     }
 
-    /// Waits until another member has this node's current metadata, which then spreads even if this process exits. A
-    /// node without other members does not wait: it succeeds unless it remembers one that has failed.
+    /// Waits until another member has this node's current metadata, which then spreads even if this process
+    /// exits. A node without other members does not wait: it succeeds unless it remembers one that has
+    /// failed.
     ///
     /// # Cancel safety
     ///
@@ -244,7 +251,8 @@ impl Membership {
         confirmed.unwrap_or(false).then_some(()).ok_or(Error::Unacknowledged)
     }
 
-    /// Tells the cluster that this node is leaving, and stops the node. Call it before shutting down the transport.
+    /// Tells the cluster that this node is leaving, and stops the node. Call it before shutting down the
+    /// transport.
     ///
     /// # Cancel safety
     ///
@@ -252,7 +260,8 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// [`Error::LeaveUnacknowledged`] if no member answers within [`Config::leave_timeout`]. The node stops anyway.
+    /// [`Error::LeaveUnacknowledged`] if no member answers within [`Config::leave_timeout`]. The node stops
+    /// anyway.
     #[doc(alias = "shutdown")]
     pub async fn leave(&self) -> Result<(), Error> {
         self.0.driver.shutdown().await;
@@ -293,7 +302,8 @@ impl Handle for Membership {
     }
 }
 
-/// A node is suspected from its first missed probe, or its leave, until it refutes or returns, or its tombstone expires.
+/// A node is suspected from its first missed probe, or its leave, until it refutes or returns, or its
+/// tombstone expires.
 impl Liveness for Membership {
     fn is_suspected(&self, node: NodeId) -> bool {
         self.0.published.observer.receiver().borrow().suspected.contains(&node)

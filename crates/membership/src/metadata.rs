@@ -1,4 +1,5 @@
-//! Keyed metadata: several owners share a node's 1,024 bytes. The [design](crate::manual::design) has the layout.
+//! Keyed metadata: several owners share a node's 1,024 bytes. The [design](crate::manual::design) has the
+//! layout.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -10,7 +11,8 @@ use crate::Error;
 use crate::config::check_metadata;
 use crate::membership::Inner;
 
-/// The right to set one key of a node's metadata, from [`Membership::claim_key`](crate::Membership::claim_key).
+/// The right to set one key of a node's metadata, from
+/// [`Membership::claim_key`](crate::Membership::claim_key).
 ///
 /// Dropping it removes the key. It does not keep the node running.
 #[derive(Debug)]
@@ -25,13 +27,14 @@ impl MetadataKey {
     ///
     /// # Errors
     ///
-    /// [`Error::MetadataTooLarge`] if the node's metadata would not fit, or [`Error::NotQueued`]. The old value stays.
+    /// [`Error::MetadataTooLarge`] if the node's metadata would not fit, or [`Error::NotQueued`]. The old
+    /// value stays.
     pub fn set(&self, value: impl Into<Bytes>) -> Result<(), Error> {
         self.publish(Value { bytes: value.into(), may_be_plain: false })
     }
 
-    /// Like `set`, but while the node has no other metadata, the value is sent as its plain metadata. Release 0.1.1 of
-    /// `quorate-discovery` reads it there.
+    /// Like `set`, but while the node has no other metadata, the value is sent as its plain metadata. Release
+    /// 0.1.1 of `quorate-discovery` reads it there.
     #[doc(hidden)]
     pub fn set_plain_while_alone(&self, value: impl Into<Bytes>) -> Result<(), Error> {
         self.publish(Value { bytes: value.into(), may_be_plain: true })

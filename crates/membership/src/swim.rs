@@ -1,7 +1,7 @@
 //! The protocol as a sans-IO state machine, for simulators and other runtimes.
 //!
-//! [`Swim`] implements SWIM (Das, Gupta and Motivala, 2002) with Lifeguard (Dadgar, Phillips and Currey, 2018).
-//! [`Membership`](crate::Membership) runs it on Tokio.
+//! [`Swim`] implements SWIM (Das, Gupta and Motivala, 2002) with Lifeguard (Dadgar, Phillips and Currey,
+//! 2018). [`Membership`](crate::Membership) runs it on Tokio.
 //!
 //! ```
 //! use quorate_core::{Core, NodeId, Rng, Time};

@@ -1,4 +1,5 @@
-//! Clusters converge after loss, partitions, pauses, clock faults, restarts, new addresses, leaves and duplicate IDs.
+//! Clusters converge after loss, partitions, pauses, clock faults, restarts, new addresses, leaves and
+//! duplicate IDs.
 
 mod process;
 
@@ -134,7 +135,8 @@ fn running(world: &World<Process>) -> impl Iterator<Item = &Process> {
     world.alive().map(|(_, process)| process).filter(|process| !process.has_left)
 }
 
-/// Each snapshot and event stream shows exactly the running nodes, as they see themselves, and none is suspected.
+/// Each snapshot and event stream shows exactly the running nodes, as they see themselves, and none is
+/// suspected.
 fn views_agree(world: &World<Process>) -> bool {
     let own = |process: &Process| process.core.members().member(process.id).cloned();
     let truth: Vec<_> = running(world).filter_map(own).collect();

@@ -1,4 +1,5 @@
-//! The interface of a storage backend. Applications use [`Queue`](crate::Queue) and [`Topic`](crate::Topic) instead.
+//! The interface of a storage backend. Applications use [`Queue`](crate::Queue) and [`Topic`](crate::Topic)
+//! instead.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -13,14 +14,14 @@ use crate::{GroupConfig, Message, TopicConfig};
 
 /// Stores topics and tracks what each consumer group has acknowledged.
 ///
-/// A topic is a log of messages. Each of its groups receives every matching message at least once, and shares them
-/// among its consumers. Names are 1 to 64 ASCII letters, digits, `-` and `_`.
+/// A topic is a log of messages. Each of its groups receives every matching message at least once, and shares
+/// them among its consumers. Names are 1 to 64 ASCII letters, digits, `-` and `_`.
 ///
-/// Calls on a missing topic or group fail with [`Error::NotFound`]. A cancelled call may still take effect. The
-/// `conformance` feature has a test suite for implementations.
+/// Calls on a missing topic or group fail with [`Error::NotFound`]. A cancelled call may still take effect.
+/// The `conformance` feature has a test suite for implementations.
 ///
-/// The provided methods are optional. Unless their docs say otherwise, they fail with [`Error::Unsupported`]. A broker
-/// that wraps another should forward them too.
+/// The provided methods are optional. Unless their docs say otherwise, they fail with [`Error::Unsupported`].
+/// A broker that wraps another should forward them too.
 #[async_trait]
 pub trait Broker: Send + Sync + 'static {
     /// Creates a topic or updates its settings.
@@ -63,8 +64,8 @@ pub trait Broker: Send + Sync + 'static {
 
     /// Creates a topic if it is missing, and returns its stored settings. It never changes an existing topic.
     ///
-    /// By default it calls [`topic_config`](Self::topic_config) and then `create_topic`, which can overwrite a
-    /// concurrent creation. Override it with an atomic step.
+    /// By default it calls [`topic_config`](Self::topic_config) and then `create_topic`, which can overwrite
+    /// a concurrent creation. Override it with an atomic step.
     async fn ensure_topic(&self, topic: &str, config: &TopicConfig) -> Result<TopicConfig> {
         match self.topic_config(topic).await {
             Err(Error::NotFound { .. }) => self.create_topic(topic, config).await.map(|()| config.clone()),
@@ -84,18 +85,18 @@ pub trait Broker: Send + Sync + 'static {
 
     /// Stores a message now, and hides it from consumers until it is due. See [`Due::delay`].
     ///
-    /// It is deduplicated now, and counts towards the topic's limits and the groups' lag. The wait uses up no attempt,
-    /// does not count towards `pending_max`, and holds no other message back.
+    /// It is deduplicated now, and counts towards the topic's limits and the groups' lag. The wait uses up no
+    /// attempt, does not count towards `pending_max`, and holds no other message back.
     async fn publish_delayed(&self, _topic: &str, _message: Message, _due: Due) -> Result<Published> {
         Err(Error::Unsupported { operation: "publish_delayed" })
     }
 
-    /// Lists up to `max` messages that a group has yet to acknowledge and whose sequence number is above `after`,
-    /// oldest first. It leases nothing. A page may be short, but is empty only at the end.
+    /// Lists up to `max` messages that a group has yet to acknowledge and whose sequence number is above
+    /// `after`, oldest first. It leases nothing. A page may be short, but is empty only at the end.
     ///
     /// `attempt` is the number of deliveries so far, or 0 if the broker cannot tell. Under
-    /// [`Retention::Limits`](crate::Retention::Limits), the list may include messages that were acknowledged before
-    /// an older one.
+    /// [`Retention::Limits`](crate::Retention::Limits), the list may include messages that were acknowledged
+    /// before an older one.
     async fn list(&self, _topic: &str, _group: &str, _after: u64, _max: usize) -> Result<Vec<Message>> {
         Err(Error::Unsupported { operation: "list" })
     }
@@ -105,14 +106,14 @@ pub trait Broker: Send + Sync + 'static {
         Err(Error::Unsupported { operation: "oldest_age" })
     }
 
-    /// Discards all messages that a group has yet to acknowledge, and returns their number. Dead letters, other groups
-    /// and `Stats::dropped` are not affected.
+    /// Discards all messages that a group has yet to acknowledge, and returns their number. Dead letters,
+    /// other groups and `Stats::dropped` are not affected.
     async fn purge(&self, _topic: &str, _group: &str) -> Result<u64> {
         Err(Error::Unsupported { operation: "purge" })
     }
 
-    /// Resolves the dead letters that a group has now, oldest first, and returns their number. It stops at the first
-    /// error. By default it calls [`resolve`](Self::resolve) for each.
+    /// Resolves the dead letters that a group has now, oldest first, and returns their number. It stops at
+    /// the first error. By default it calls [`resolve`](Self::resolve) for each.
     async fn resolve_all(&self, topic: &str, group: &str, resolution: Resolution) -> Result<u64> {
         // Replayed messages can fail again meanwhile, so the count at the start bounds the loop.
         let mut left = self.stats(topic, group).await?.dead_letters;
@@ -133,8 +134,8 @@ pub trait Broker: Send + Sync + 'static {
         Ok(resolved)
     }
 
-    /// Reports whether the broker can serve a topic, also while no call is made. A started [`Worker`](crate::Worker)
-    /// follows it for its health. By default it reports nothing.
+    /// Reports whether the broker can serve a topic, also while no call is made. A started
+    /// [`Worker`](crate::Worker) follows it for its health. By default it reports nothing.
     fn availability(&self, _topic: &str) -> Availability {
         Box::pin(stream::empty())
     }
@@ -146,8 +147,8 @@ pub trait Broker: Send + Sync + 'static {
     }
 }
 
-/// Yields an error when a service cannot be used, and `Ok` when it can. Each item holds until the next, and may repeat
-/// the last. Before the first, the service counts as available.
+/// Yields an error when a service cannot be used, and `Ok` when it can. Each item holds until the next, and
+/// may repeat the last. Before the first, the service counts as available.
 pub type Availability<E = Error> = BoxStream<'static, Result<(), E>>;
 
 /// One consumer's connection to its group, from [`Broker::consume`].
@@ -159,8 +160,9 @@ pub trait Session: Send + Sync + 'static {
     /// Ends or extends a lease.
     async fn settle(&self, lease: &Lease, settlement: Settlement) -> Result<()>;
 
-    /// Stops fetching, and gives back the messages that no fetch has returned. Leases can still be settled during and
-    /// after it. A [`Worker`](crate::Worker) calls it when it starts to shut down. By default it does nothing.
+    /// Stops fetching, and gives back the messages that no fetch has returned. Leases can still be settled
+    /// during and after it. A [`Worker`](crate::Worker) calls it when it starts to shut down. By default it
+    /// does nothing.
     async fn drain(&self) -> Result<()> {
         Ok(())
     }
@@ -180,7 +182,8 @@ impl Due {
     /// How long after `now` the message is due. Brokers call it in `publish_delayed`.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the message has a key, or the delay exceeds 10 years or reaches the topic's `age_max`.
+    /// [`Error::Invalid`] if the message has a key, or the delay exceeds 10 years or reaches the topic's
+    /// `age_max`.
     pub fn delay(self, message: &Message, config: &TopicConfig, now: SystemTime) -> Result<Duration> {
         let delay = match self {
             Self::At(time) => time.duration_since(now).unwrap_or_default(),
@@ -219,8 +222,8 @@ impl Lease {
         Self { message, timeout, receipt, sent: None, fenced: false }
     }
 
-    /// For a broker that rejects a late settlement itself. The lease began no earlier than `requested`, however long after
-    /// that the fetch is polled.
+    /// For a broker that rejects a late settlement itself. The lease began no earlier than `requested`,
+    /// however long after that the fetch is polled.
     #[must_use]
     pub fn fenced_since(self, requested: tokio::time::Instant) -> Self {
         Self { sent: Some(requested), fenced: true, ..self }

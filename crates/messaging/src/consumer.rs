@@ -14,8 +14,8 @@ use crate::broker::{Lease, Session, Settlement};
 use crate::error::{Error, Result};
 use crate::{Group, Message, Outcome, Payload, Schema, handover};
 
-/// An endless [`Stream`] of a group's deliveries. Messages that do not decode as `T` go to the dead-letter queue,
-/// unless you call [`retry_undecodable`](Self::retry_undecodable).
+/// An endless [`Stream`] of a group's deliveries. Messages that do not decode as `T` go to the dead-letter
+/// queue, unless you call [`retry_undecodable`](Self::retry_undecodable).
 ///
 /// Polling again after an error retries. Dropping the consumer gives its prefetched messages back.
 pub struct Consumer<T> {
@@ -34,32 +34,33 @@ impl<T: Payload> Consumer<T> {
         Self { group, prefetch: 1, session: None, joining: None, fetching: None, rejecting: None, buffer }
     }
 
-    /// Leases up to `messages` at a time, at least 1. Larger batches are faster, but the visibility timeout runs while
-    /// a message waits here. Default: 1.
+    /// Leases up to `messages` at a time, at least 1. Larger batches are faster, but the visibility timeout
+    /// runs while a message waits here. Default: 1.
     pub fn prefetch(mut self, messages: usize) -> Self {
         self.prefetch = messages.max(1);
         self
     }
 
-    /// Sets what happens to a message with fields that `T` lacks. [`Schema::exact`] moves it to the dead-letter queue, from which
-    /// it can be replayed. The default is lenient, and logs a warning.
+    /// Sets what happens to a message with fields that `T` lacks. [`Schema::exact`] moves it to the
+    /// dead-letter queue, from which it can be replayed. The default is lenient, and logs a warning.
     pub fn schema(mut self, schema: Schema) -> Self {
         self.group.schema = schema;
         self
     }
 
-    /// Leaves a message that does not decode for a newer consumer, such as one with a new enum variant. **Use it if you deploy by
-    /// rolling upgrades.** By default such a message becomes a dead letter at once.
+    /// Leaves a message that does not decode for a newer consumer, such as one with a new enum variant. **Use
+    /// it if you deploy by rolling upgrades.** By default such a message becomes a dead letter at once.
     ///
-    /// The message is delivered again after `delay`, which uses an attempt. So choose a delay that lets the group's
-    /// [`deliveries_max`](crate::GroupConfig::deliveries_max) outlast a deployment. Meanwhile its key waits in an ordered group.
+    /// The message is delivered again after `delay`, which uses an attempt. So choose a delay that lets the
+    /// group's [`deliveries_max`](crate::GroupConfig::deliveries_max) outlast a deployment. Meanwhile its key
+    /// waits in an ordered group.
     pub fn retry_undecodable(mut self, delay: Duration) -> Self {
         self.group.undecodable_delay = Some(delay);
         self
     }
 
-    /// Waits for the next delivery. It is cancel safe: the fetch continues in the next call. Drop a consumer that you
-    /// stop polling, because that fetch can still lease a batch.
+    /// Waits for the next delivery. It is cancel safe: the fetch continues in the next call. Drop a consumer
+    /// that you stop polling, because that fetch can still lease a batch.
     ///
     /// # Errors
     /// [`Error::NotFound`] if the group was deleted, or a failure of the broker.
@@ -117,10 +118,11 @@ impl<T> fmt::Debug for Consumer<T> {
     }
 }
 
-/// A leased [`Message`]. If it is dropped unsettled, the message is delivered again after the visibility timeout.
+/// A leased [`Message`]. If it is dropped unsettled, the message is delivered again after the visibility
+/// timeout.
 ///
-/// Its methods fail with [`Error::LeaseLost`] after that timeout, and with [`Error::Unavailable`] if the broker does
-/// not answer in time. A cancelled call may still take effect.
+/// Its methods fail with [`Error::LeaseLost`] after that timeout, and with [`Error::Unavailable`] if the
+/// broker does not answer in time. A cancelled call may still take effect.
 #[must_use = "an unsettled message is delivered again"]
 pub struct Delivery<T> {
     message: Message<T>,
@@ -133,8 +135,8 @@ impl<T> Delivery<T> {
         self.held.settle(Settlement::Ack).await
     }
 
-    /// Reports a failure. The message is delivered again after the group's backoff, or dead-lettered at the delivery
-    /// limit.
+    /// Reports a failure. The message is delivered again after the group's backoff, or dead-lettered at the
+    /// delivery limit.
     pub async fn nack(self) -> Result<()> {
         self.retry(None).await
     }
@@ -159,7 +161,8 @@ impl<T> Delivery<T> {
         self.held.settle(Settlement::DeadLetter(reason.into())).await
     }
 
-    /// The broker's lease, for a broker that can settle it in other ways, such as inside a database transaction.
+    /// The broker's lease, for a broker that can settle it in other ways, such as inside a database
+    /// transaction.
     pub fn lease(&self) -> &Lease {
         &self.held.lease
     }

@@ -79,18 +79,18 @@ impl<T: Payload> Group<T> {
         self.broker().await?.group_config(self.topic.name(), &self.name).await
     }
 
-    /// How long the oldest waiting message has waited, or `None` if none does. A message waits from its publish, or
-    /// the end of its delay, until it is acknowledged or dead-lettered. With the `metrics` feature, it also updates
-    /// a gauge.
+    /// How long the oldest waiting message has waited, or `None` if none does. A message waits from its
+    /// publish, or the end of its delay, until it is acknowledged or dead-lettered. With the `metrics`
+    /// feature, it also updates a gauge.
     pub async fn oldest_age(&self) -> Result<Option<Duration>> {
         let age = self.broker().await?.oldest_age(self.topic.name(), &self.name).await?;
         telemetry::record_age(self.topic.name(), &self.name, age.unwrap_or_default());
         Ok(age)
     }
 
-    /// Lists up to `max` unacknowledged messages whose sequence number is above `after`, oldest first, without leasing
-    /// them. Start with 0, and continue until a page is empty. Leased and delayed messages are included.
-    /// [`Broker::list`] has the details.
+    /// Lists up to `max` unacknowledged messages whose sequence number is above `after`, oldest first,
+    /// without leasing them. Start with 0, and continue until a page is empty. Leased and delayed messages
+    /// are included. [`Broker::list`] has the details.
     #[doc(alias = "browse")]
     pub async fn list(&self, after: u64, max: usize) -> Result<Vec<Message>> {
         self.broker().await?.list(self.topic.name(), &self.name, after, max).await
@@ -101,8 +101,8 @@ impl<T: Payload> Group<T> {
         Ok(self.list(0, 1).await?.pop())
     }
 
-    /// Discards all unacknowledged messages, leased and delayed ones included, and returns their number. Dead letters
-    /// and other groups are not affected.
+    /// Discards all unacknowledged messages, leased and delayed ones included, and returns their number. Dead
+    /// letters and other groups are not affected.
     #[doc(alias = "clear")]
     pub async fn purge(&self) -> Result<u64> {
         self.broker().await?.purge(self.topic.name(), &self.name).await
@@ -113,11 +113,12 @@ impl<T: Payload> Group<T> {
         self.broker().await?.dead_letters(self.topic.name(), &self.name, after, max).await
     }
 
-    /// Moves a dead letter to the end of the topic, where only this group receives it. It gets a new sequence number,
-    /// and its attempts start at 1. On a full disk, the embedded broker may reuse the old number.
+    /// Moves a dead letter to the end of the topic, where only this group receives it. It gets a new sequence
+    /// number, and its attempts start at 1. On a full disk, the embedded broker may reuse the old number.
     ///
     /// # Errors
-    /// [`Error::NotFound`](crate::Error::NotFound), or [`Error::Full`](crate::Error::Full), which keeps the dead letter.
+    /// [`Error::NotFound`](crate::Error::NotFound), or [`Error::Full`](crate::Error::Full), which keeps the
+    /// dead letter.
     #[doc(alias = "redrive")]
     pub async fn replay(&self, id: u64) -> Result<()> {
         self.broker().await?.resolve(self.topic.name(), &self.name, id, Resolution::Replay).await
@@ -131,7 +132,8 @@ impl<T: Payload> Group<T> {
         self.broker().await?.resolve(self.topic.name(), &self.name, id, Resolution::Discard).await
     }
 
-    /// [Replays](Self::replay) the dead letters that the group has now, oldest first, and returns their number.
+    /// [Replays](Self::replay) the dead letters that the group has now, oldest first, and returns their
+    /// number.
     ///
     /// # Errors
     /// As [`replay`](Self::replay). The letters before the error are replayed, and another call continues.
@@ -144,8 +146,8 @@ impl<T: Payload> Group<T> {
         self.broker().await?.resolve_all(self.topic.name(), &self.name, Resolution::Discard).await
     }
 
-    /// Deletes the group with its position and dead letters. To rewind a topic's group, delete it and create it with
-    /// another [`start`](GroupConfig::start). A queue keeps its unfinished jobs for its next group.
+    /// Deletes the group with its position and dead letters. To rewind a topic's group, delete it and create
+    /// it with another [`start`](GroupConfig::start). A queue keeps its unfinished jobs for its next group.
     pub async fn delete(self) -> Result<()> {
         self.broker().await?.delete_group(self.topic.name(), &self.name).await
     }

@@ -31,12 +31,13 @@ pub enum BrokerEvent {
 /// A [`Worker`](crate::Worker) on a task of its own. Dropping it starts a shutdown.
 ///
 /// As a [`Handle`], it is healthy while it is joined to its group and the broker is
-/// [available](crate::Broker::availability), whether it is idle or busy. A handler's failure or panic concerns only its
-/// message. An error of the broker that is not [transient](Error::is_transient) stops the worker. A shutdown waits for
-/// the running handlers, up to the [`shutdown_timeout`](crate::Worker::shutdown_timeout).
+/// [available](crate::Broker::availability), whether it is idle or busy. A handler's failure or panic
+/// concerns only its message. An error of the broker that is not [transient](Error::is_transient) stops the
+/// worker. A shutdown waits for the running handlers, up to the
+/// [`shutdown_timeout`](crate::Worker::shutdown_timeout).
 ///
-/// On JetStream, it is unready within 100 ms of a disconnection, and within 10 s if the topic has no quorum or the server
-/// does not answer. A `request_timeout` above 5 s adds its excess to that.
+/// On JetStream, it is unready within 100 ms of a disconnection, and within 10 s if the topic has no quorum
+/// or the server does not answer. A `request_timeout` above 5 s adds its excess to that.
 #[derive(Debug)]
 #[must_use = "the worker stops when this is dropped"]
 pub struct RunningWorker {

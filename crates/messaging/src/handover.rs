@@ -18,7 +18,8 @@ pub(crate) fn send(
     responder.send(answer).err().and_then(Result::ok).unwrap_or_default()
 }
 
-/// Waits for the answer to a fetch. If it is cancelled after the answer was sent, the leases go to `give_back`.
+/// Waits for the answer to a fetch. If it is cancelled after the answer was sent, the leases go to
+/// `give_back`.
 pub(crate) async fn receive(
     response: oneshot::Receiver<Result<Vec<Lease>>>,
     give_back: impl Fn(Vec<Lease>),
@@ -27,8 +28,8 @@ pub(crate) async fn receive(
     (&mut guard.response).await.map_err(|_| Error::Closed)?
 }
 
-/// Gives messages back from a destructor. The request starts at once, so that it comes before a `close` that follows.
-/// Without a runtime, the leases time out instead.
+/// Gives messages back from a destructor. The request starts at once, so that it comes before a `close` that
+/// follows. Without a runtime, the leases time out instead.
 pub(crate) fn detach(limit: Duration, request: impl Future<Output = Result<()>> + Send + 'static) {
     let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
     let mut request = Box::pin(request);

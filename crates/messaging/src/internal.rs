@@ -69,9 +69,11 @@ pub fn postgres_schema<T>(topic: &crate::Topic<T>) -> Option<&str> {
     topic.broker.postgres_schema()
 }
 
-/// Runs `work` so that it goes on while the caller is not polled, and so releases the locks that it holds or is handed.
+/// Runs `work` so that it goes on while the caller is not polled, and so releases the locks that it holds or
+/// is handed.
 ///
-/// The first poll is the caller's, which keeps the order of arrival, and needs no task if `work` need not wait.
+/// The first poll is the caller's, which keeps the order of arrival, and needs no task if `work` need not
+/// wait.
 ///
 /// # Cancel safety
 /// Dropping the future aborts `work`.

@@ -1,7 +1,7 @@
 //! Reads users' values from JSON, and notices the fields that their types drop.
 //!
-//! Serde hides those fields inside `tag`, `untagged` and `flatten`. So a field is suspect if a new encoding of the value lacks
-//! it, and is dropped if other values in its place change nothing.
+//! Serde hides those fields inside `tag`, `untagged` and `flatten`. So a field is suspect if a new encoding
+//! of the value lacks it, and is dropped if other values in its place change nothing.
 
 mod encode;
 mod owners;
@@ -42,7 +42,8 @@ fn note_dropped<T: Serialize + DeserializeOwned>(value: &T, json: &[u8], dropped
     if !dropped.schema.is_exact() && is_permutation(&encoded, json) {
         return;
     }
-    // Sets may change their order, and generated defaults their value, so it compares only the amount of structure.
+    // Sets may change their order, and generated defaults their value, so it compares only the amount of
+    // structure.
     let structure = |json: &[u8]| json.iter().filter(|byte| b"{[,:".contains(byte)).count();
     let is_equivalent = |other: &Value| {
         let again = catch_unwind(|| serde_json::to_vec(&T::deserialize(other)?));
@@ -61,7 +62,8 @@ struct Suspect<'a> {
     /// The name of its struct, if a removal may need that.
     owner: Option<&'static str>,
     value: &'a Value,
-    /// A hash of the names in its object, before and after. One test serves for all objects that change alike.
+    /// A hash of the names in its object, before and after. One test serves for all objects that change
+    /// alike.
     shapes: u64,
     /// What the value may have become, if it is read.
     heir: &'a Value,

@@ -27,7 +27,8 @@ pub mod manual;
 pub mod nats;
 #[cfg(feature = "wal")]
 pub mod salvage {
-    //! What [`Embedded::salvage`](crate::Embedded::salvage) recovered from a damaged directory, and what it lost.
+    //! What [`Embedded::salvage`](crate::Embedded::salvage) recovered from a damaged directory, and what it
+    //! lost.
 
     pub use crate::embedded::{Loss, SalvageReport};
 }

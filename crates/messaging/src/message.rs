@@ -19,8 +19,9 @@ use crate::subject::check_subject;
 pub struct Message<T = Bytes> {
     /// The content.
     pub body: T,
-    /// What [filters](crate::GroupConfig::filter) match: up to 16 tokens joined by dots, such as `orders.eu.created`,
-    /// in at most 255 bytes. Tokens contain no whitespace, `*` or `>`. Default: `message`.
+    /// What [filters](crate::GroupConfig::filter) match: up to 16 tokens joined by dots, such as
+    /// `orders.eu.created`, in at most 255 bytes. Tokens contain no whitespace, `*` or `>`. Default:
+    /// `message`.
     pub subject: String,
     /// The deduplication ID, 1 to 1,024 bytes. See [`dedup_window`](crate::TopicConfig::dedup_window).
     #[doc(alias = "idempotency key")]
@@ -33,12 +34,12 @@ pub struct Message<T = Bytes> {
     pub sequence: u64,
     /// The number of this delivery to the group, from 1. The broker sets it on delivery.
     pub attempt: u32,
-    /// When the broker stored the message, by its clock. A replayed dead letter is stored anew. The broker sets it on
-    /// delivery, unless it keeps no time stamps.
+    /// When the broker stored the message, by its clock. A replayed dead letter is stored anew. The broker
+    /// sets it on delivery, unless it keeps no time stamps.
     #[doc(alias("timestamp", "enqueued_at"))]
     pub published_at: Option<SystemTime>,
-    /// When the delay of a [delayed message](crate::Topic::publish_at) ends. The broker sets it on delivery, and
-    /// ignores it in a publish.
+    /// When the delay of a [delayed message](crate::Topic::publish_at) ends. The broker sets it on delivery,
+    /// and ignores it in a publish.
     pub due_at: Option<SystemTime>,
 }
 
@@ -120,7 +121,8 @@ impl Message {
         T::decode_checked(&self.body, schema).map(|body| self.clone().with_body(body))
     }
 
-    /// Checks the message against the rules of its fields and a topic's size limit. Brokers call it in `publish`.
+    /// Checks the message against the rules of its fields and a topic's size limit. Brokers call it in
+    /// `publish`.
     ///
     /// # Errors
     /// [`Error::BadSubject`], [`Error::Invalid`] or [`Error::TooLarge`].
@@ -141,19 +143,21 @@ impl Message {
     }
 }
 
-/// A message body. Serde types are sent as JSON and [`Raw`] as it is. Implement it on a newtype for another format.
+/// A message body. Serde types are sent as JSON and [`Raw`] as it is. Implement it on a newtype for another
+/// format.
 ///
-/// A serde value is refused if it would not decode from its JSON, or if an infinity, NaN, `Some(None)` or `Some(Value::Null)` in it
-/// would become `None`.
+/// A serde value is refused if it would not decode from its JSON, or if an infinity, NaN, `Some(None)` or
+/// `Some(Value::Null)` in it would become `None`.
 pub trait Payload: Sized + Send + 'static {
     /// Converts the value to bytes.
     fn encode(&self) -> Result<Bytes, BoxError>;
 
-    /// Converts bytes to a value. On an error, a consumer by default moves the message to the dead-letter queue.
+    /// Converts bytes to a value. On an error, a consumer by default moves the message to the dead-letter
+    /// queue.
     fn decode(bytes: &Bytes) -> Result<Self, BoxError>;
 
-    /// Like [`decode`](Self::decode), but applies `schema` to fields that the type lacks. Consumers call this method, whose default
-    /// ignores the schema.
+    /// Like [`decode`](Self::decode), but applies `schema` to fields that the type lacks. Consumers call this
+    /// method, whose default ignores the schema.
     fn decode_checked(bytes: &Bytes, schema: Schema) -> Result<Self, BoxError> {
         let _ = schema;
         Self::decode(bytes)

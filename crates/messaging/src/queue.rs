@@ -49,12 +49,12 @@ pub struct Queue<T> {
 impl<T: Payload> Queue<T> {
     /// Opens a queue and keeps its settings. A missing queue is created with the default ones.
     ///
-    /// A missing group is created only when this handle first consumes or inspects it. A producer may therefore start
-    /// before the workers that choose the [`order`](GroupConfig::order).
+    /// A missing group is created only when this handle first consumes or inspects it. A producer may
+    /// therefore start before the workers that choose the [`order`](GroupConfig::order).
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a bad name, [`Error::Conflict`] if it belongs to a topic, or [`Error::Unsupported`] if
-    /// the broker cannot read settings.
+    /// [`Error::Invalid`] for a bad name, [`Error::Conflict`] if it belongs to a topic, or
+    /// [`Error::Unsupported`] if the broker cannot read settings.
     #[doc(alias("open_existing", "get_or_create"))]
     pub async fn attach(broker: Arc<dyn Broker>, name: &str) -> Result<Self> {
         let storage = TopicConfig { retention: Retention::UntilAcked, ..TopicConfig::default() };
@@ -63,8 +63,8 @@ impl<T: Payload> Queue<T> {
 
     /// Creates or opens a queue, and **resets** it to the default settings.
     ///
-    /// Superseded by [`attach`](Self::attach), which keeps the settings that another service has chosen. The service that owns
-    /// them uses [`open_with`](Self::open_with).
+    /// Superseded by [`attach`](Self::attach), which keeps the settings that another service has chosen. The
+    /// service that owns them uses [`open_with`](Self::open_with).
     ///
     /// # Errors
     /// As [`open_with`](Self::open_with).
@@ -73,12 +73,12 @@ impl<T: Payload> Queue<T> {
         Self::open_with(broker, name, TopicConfig::default(), GroupConfig::default()).await
     }
 
-    /// Creates or opens a queue, and gives it these settings. Running workers follow them from their next delivery.
-    /// Let one service own the settings, and the others [`attach`](Self::attach).
+    /// Creates or opens a queue, and gives it these settings. Running workers follow them from their next
+    /// delivery. Let one service own the settings, and the others [`attach`](Self::attach).
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a bad name or setting, or for a filter or start other than the
-    /// default. [`Error::Conflict`] if the name belongs to a topic or the order differs. Neither changes anything.
+    /// [`Error::Invalid`] for a bad name or setting, or for a filter or start other than the default.
+    /// [`Error::Conflict`] if the name belongs to a topic or the order differs. Neither changes anything.
     pub async fn open_with(
         broker: Arc<dyn Broker>,
         name: &str,

@@ -36,8 +36,8 @@ pub struct TopicConfig {
     pub messages_max: u64,
     /// The most bytes to keep, by [`Message::size`](crate::Message::size): at least 1. Default: 1 GiB.
     pub bytes_max: u64,
-    /// The age at which a message is removed, **even if it is unacknowledged**: 100 ms to 10 years. Such losses are
-    /// counted in [`Stats::dropped`](crate::Stats::dropped). Default: `None`.
+    /// The age at which a message is removed, **even if it is unacknowledged**: 100 ms to 10 years. Such
+    /// losses are counted in [`Stats::dropped`](crate::Stats::dropped). Default: `None`.
     pub age_max: Option<Duration>,
     /// What a publish does at a size limit if a group still needs the oldest message. Default: `Reject`.
     pub overflow: Overflow,
@@ -46,9 +46,9 @@ pub struct TopicConfig {
     /// How long a message's ID suppresses later messages with that ID: 100 ms to 10 years. `age_max` caps it.
     /// Default: 2 minutes.
     pub dedup_window: Duration,
-    /// The most IDs that the embedded broker remembers: at least 1. Beyond it, the oldest ID is forgotten early.
-    /// Forgotten IDs that return displace no others, and have an allowance of the same size. Each ID takes about 100
-    /// bytes of memory plus its length. Default: 250,000.
+    /// The most IDs that the embedded broker remembers: at least 1. Beyond it, the oldest ID is forgotten
+    /// early. Forgotten IDs that return displace no others, and have an allowance of the same size. Each ID
+    /// takes about 100 bytes of memory plus its length. Default: 250,000.
     pub dedup_ids_max: u64,
 }
 
@@ -73,8 +73,8 @@ pub enum Overflow {
     DropOldest,
 }
 
-/// How a consumer group receives messages. Opening it again applies new values, except for `filter` and `order`,
-/// which must match, and `start`, which is ignored.
+/// How a consumer group receives messages. Opening it again applies new values, except for `filter` and
+/// `order`, which must match, and `start`, which is ignored.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct GroupConfig {
@@ -84,25 +84,26 @@ pub struct GroupConfig {
     pub start: Start,
     /// Which messages may be processed at the same time. Default: `Unordered`.
     pub order: Order,
-    /// How long a consumer may hold a message without settling or extending it: 10 ms to 10 years. A short timeout
-    /// recovers sooner from a dead consumer, but redelivers after shorter stalls. Default: 30 s.
+    /// How long a consumer may hold a message without settling or extending it: 10 ms to 10 years. A short
+    /// timeout recovers sooner from a dead consumer, but redelivers after shorter stalls. Default: 30 s.
     #[doc(alias = "ack_wait")]
     pub visibility_timeout: Duration,
     /// The deliveries after which a message goes to the dead-letter queue: at least 1. Default: 10.
     #[doc(alias = "max_deliver")]
     pub deliveries_max: u32,
-    /// The delay after the first failure: up to `backoff_max`. It doubles with each further one, and jitter adds up
-    /// to a quarter. Default: 1 s.
+    /// The delay after the first failure: up to `backoff_max`. It doubles with each further one, and jitter
+    /// adds up to a quarter. Default: 1 s.
     pub backoff_min: Duration,
     /// The longest delay after a failure: up to 10 years. Default: 1 minute.
     pub backoff_max: Duration,
     /// The most messages that are leased at once: 1 to 1 million. At the limit, the group delivers no others.
-    /// Messages that are delayed or wait for a retry do not count. On JetStream, a retry counts unless its delay
-    /// exceeds `visibility_timeout`, and the group can exceed the limit once it has had messages that do not count.
-    /// Default: 10,000.
+    /// Messages that are delayed or wait for a retry do not count. On JetStream, a retry counts unless its
+    /// delay exceeds `visibility_timeout`, and the group can exceed the limit once it has had messages that
+    /// do not count. Default: 10,000.
     pub pending_max: u32,
-    /// The capacity of the dead-letter queue: at least 1. While it is full, failed messages stay in the group,
-    /// and the embedded broker delivers no new ones once `pending_max` are unfinished. Default: 100,000.
+    /// The capacity of the dead-letter queue: at least 1. While it is full, failed messages stay in the
+    /// group, and the embedded broker delivers no new ones once `pending_max` are unfinished. Default:
+    /// 100,000.
     pub dead_letters_max: u32,
 }
 
@@ -126,8 +127,8 @@ pub enum Start {
 pub enum Order {
     /// Messages are processed concurrently, and a retry does not hold others back.
     Unordered,
-    /// A message is delivered only after the earlier ones with its [`key`](crate::Message::key) are acknowledged or
-    /// dead-lettered. Messages without a key are unordered.
+    /// A message is delivered only after the earlier ones with its [`key`](crate::Message::key) are
+    /// acknowledged or dead-lettered. Messages without a key are unordered.
     PerKey,
 }
 

@@ -1,7 +1,7 @@
 //! The settings as format 1 stores them.
 //!
-//! The public types can grow, but these layouts are frozen. A new field or variant there fails to compile here. Store it
-//! in a new layout, and give it a default when this one is read.
+//! The public types can grow, but these layouts are frozen. A new field or variant there fails to compile
+//! here. Store it in a new layout, and give it a default when this one is read.
 
 use std::time::Duration;
 

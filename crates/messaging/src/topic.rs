@@ -55,8 +55,8 @@ impl<T: Payload> Topic<T> {
 
     /// Creates or opens a topic, and **resets** it to the default settings.
     ///
-    /// Superseded by [`attach`](Self::attach), which keeps the settings that another service has chosen. The service that owns
-    /// them uses [`open_with`](Self::open_with).
+    /// Superseded by [`attach`](Self::attach), which keeps the settings that another service has chosen. The
+    /// service that owns them uses [`open_with`](Self::open_with).
     ///
     /// # Errors
     /// As [`open_with`](Self::open_with).
@@ -88,12 +88,12 @@ impl<T: Payload> Topic<T> {
         self.broker.publish(&self.name, encode(message)?).await
     }
 
-    /// Stores a message now, and delivers it no earlier than `time`. Until then it counts towards the topic's limits
-    /// and the groups' lag, and holds no other message back. A cancelled call may still store it.
+    /// Stores a message now, and delivers it no earlier than `time`. Until then it counts towards the topic's
+    /// limits and the groups' lag, and holds no other message back. A cancelled call may still store it.
     ///
     /// # Errors
-    /// As [`publish`](Self::publish). [`Error::Invalid`] if the message has a key, or if the delay exceeds 10 years
-    /// or reaches `age_max`. [`Error::Unsupported`] if the broker has no delays.
+    /// As [`publish`](Self::publish). [`Error::Invalid`] if the message has a key, or if the delay exceeds 10
+    /// years or reaches `age_max`. [`Error::Unsupported`] if the broker has no delays.
     #[doc(alias("schedule", "delay"))]
     pub async fn publish_at(&self, message: Message<T>, time: SystemTime) -> Result<Published> {
         self.broker.publish_delayed(&self.name, encode(message)?, Due::At(time)).await
@@ -109,7 +109,8 @@ impl<T: Payload> Topic<T> {
         self.broker.topic_config(&self.name).await
     }
 
-    /// Opens a durable consumer group and keeps its settings. A missing group is created with the default ones.
+    /// Opens a durable consumer group and keeps its settings. A missing group is created with the default
+    /// ones.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a bad name, or [`Error::Unsupported`] if the broker cannot read settings.
@@ -121,8 +122,8 @@ impl<T: Payload> Topic<T> {
 
     /// Creates or opens a durable consumer group, and **resets** it to the default settings.
     ///
-    /// Superseded by [`attach_group`](Self::attach_group), which keeps the settings that another service has chosen. The
-    /// service that owns them uses [`group_with`](Self::group_with).
+    /// Superseded by [`attach_group`](Self::attach_group), which keeps the settings that another service has
+    /// chosen. The service that owns them uses [`group_with`](Self::group_with).
     ///
     /// # Errors
     /// As [`group_with`](Self::group_with).
@@ -134,7 +135,8 @@ impl<T: Payload> Topic<T> {
     /// Creates or opens a durable consumer group, and gives it these settings.
     ///
     /// # Errors
-    /// [`Error::Invalid`], [`Error::BadSubject`], or [`Error::Conflict`] if it exists with another filter or order.
+    /// [`Error::Invalid`], [`Error::BadSubject`], or [`Error::Conflict`] if it exists with another filter or
+    /// order.
     pub async fn group_with(&self, name: &str, config: GroupConfig) -> Result<Group<T>> {
         self.broker.create_group(&self.name, name, &config).await?;
         Ok(Group::new(self.clone(), name))

@@ -23,10 +23,10 @@ use crate::{Group, Message, Payload, Schema, telemetry};
 
 /// Runs a handler for each of a group's messages, each in its own task.
 ///
-/// A message is acknowledged when its handler returns `Ok`, and retried with backoff if the handler fails, panics or
-/// times out. The worker extends the lease while the handler runs, unless that blocks its thread: use `spawn_blocking`
-/// for blocking work. If the broker confirms no extension for nine tenths of the visibility timeout, the handler is
-/// cancelled, because another consumer is about to get the message.
+/// A message is acknowledged when its handler returns `Ok`, and retried with backoff if the handler fails,
+/// panics or times out. The worker extends the lease while the handler runs, unless that blocks its thread:
+/// use `spawn_blocking` for blocking work. If the broker confirms no extension for nine tenths of the
+/// visibility timeout, the handler is cancelled, because another consumer is about to get the message.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -74,28 +74,31 @@ impl<T: Payload> Worker<T> {
         self
     }
 
-    /// As [`Consumer::retry_undecodable`](crate::Consumer::retry_undecodable). Use it if you deploy by rolling upgrades.
+    /// As [`Consumer::retry_undecodable`](crate::Consumer::retry_undecodable). Use it if you deploy by
+    /// rolling upgrades.
     pub fn retry_undecodable(mut self, delay: Duration) -> Self {
         self.group.undecodable_delay = Some(delay);
         self
     }
 
-    /// How long a handler may run before it is cancelled and counts as failed: above zero. Default: 15 minutes.
+    /// How long a handler may run before it is cancelled and counts as failed: above zero. Default: 15
+    /// minutes.
     pub fn handler_timeout(self, handler_timeout: Duration) -> Self {
         Self { handler_timeout, ..self }
     }
 
-    /// How long running handlers may continue after shutdown starts. They are then cancelled, and their messages
-    /// are given back without using up an attempt. The worker waits half a second more for the broker to confirm
-    /// that, and then returns anyway. Default: 30 s.
+    /// How long running handlers may continue after shutdown starts. They are then cancelled, and their
+    /// messages are given back without using up an attempt. The worker waits half a second more for the
+    /// broker to confirm that, and then returns anyway. Default: 30 s.
     pub fn shutdown_timeout(self, shutdown_timeout: Duration) -> Self {
         Self { shutdown_timeout, ..self }
     }
 
-    /// Processes messages until `shutdown` completes, then waits for the running handlers. It retries while the
-    /// broker is unavailable.
+    /// Processes messages until `shutdown` completes, then waits for the running handlers. It retries while
+    /// the broker is unavailable.
     ///
-    /// Dropping this future cancels the handlers. Their messages are delivered again after the visibility timeout.
+    /// Dropping this future cancels the handlers. Their messages are delivered again after the visibility
+    /// timeout.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a bad setting, or an error of the broker that is not
@@ -110,8 +113,8 @@ impl<T: Payload> Worker<T> {
         self.serve(shutdown, handler, Publisher::new(WorkerStatus::default()), stream::empty().boxed()).await
     }
 
-    /// Like [`run`](Self::run), but in the background until the returned [`Handle`](crate::Handle) is shut down or
-    /// dropped.
+    /// Like [`run`](Self::run), but in the background until the returned [`Handle`](crate::Handle) is shut
+    /// down or dropped.
     ///
     /// # Errors
     /// [`Error::Invalid`] for a bad setting.
@@ -186,8 +189,8 @@ impl<T: Payload> Checkable for Worker<T> {
 
 /// Why a handler failed. `?` converts any error to a failure that is retried with the group's backoff.
 ///
-/// The reason of a failure from an error includes the error's sources, as in "error sending request: connection
-/// refused". A dead letter keeps the first 512 bytes.
+/// The reason of a failure from an error includes the error's sources, as in "error sending request:
+/// connection refused". A dead letter keeps the first 512 bytes.
 #[derive(Debug)]
 pub struct Failure(Settlement);
 

@@ -163,7 +163,8 @@ async fn failed_jobs_on_a_full_disk_can_be_replayed_and_survive_a_crash() {
         let (broker, queue) = full_of_failures(&disk, true).await;
         let failed = queue.group().stats().await.unwrap().dead_letters;
         if replay {
-            // The few letters that were copied before the disk filled can be replayed only once there is room.
+            // The few letters that were copied before the disk filled can be replayed only once there is
+            // room.
             assert!(matches!(queue.group().replay_all().await, Err(Error::DiskFull { .. })));
             let mut consumer = queue.consumer();
             while let Some(delivery) = ready(&mut consumer).await {

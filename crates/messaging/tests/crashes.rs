@@ -1,4 +1,5 @@
-//! Cuts the power at each disk operation of a workload, and compares the recovered broker with what it had confirmed.
+//! Cuts the power at each disk operation of a workload, and compares the recovered broker with what it had
+//! confirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -157,7 +158,8 @@ async fn crash_test_detects_a_disk_that_skips_syncs() {
     assert!(fault.contains("is lost"), "{fault}");
 }
 
-/// A commit that crosses a segment boundary is not atomic. This moves the boundary through each record of one.
+/// A commit that crosses a segment boundary is not atomic. This moves the boundary through each record of
+/// one.
 #[tokio::test(start_paused = true)]
 async fn commit_cut_at_a_segment_boundary_neither_loses_nor_duplicates() {
     let mut cuts = 0;

@@ -15,7 +15,8 @@ fn job(number: u8, length: usize) -> Message<Raw> {
     Message::new(Raw(vec![number; length].into())).with_id(number.to_string())
 }
 
-/// Job 1 is delayed and relocated, 2 to 9 and 12 are done, 10 is a dead letter, 11 is leased, and 13 and 14 are unread.
+/// Job 1 is delayed and relocated, 2 to 9 and 12 are done, 10 is a dead letter, 11 is leased, and 13 and 14
+/// are unread.
 async fn fill(broker: &Embedded, length: usize) {
     let queue = jobs(broker, GroupConfig::default()).await;
     queue.publish_after(job(1, length), 3600 * SECOND).await.unwrap();

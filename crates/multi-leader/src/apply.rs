@@ -82,7 +82,8 @@ pub(crate) fn write(
 
 /// Returns a timestamp above those of all versions that a write replaces, whatever the clocks say.
 ///
-/// Otherwise a site with the old version and a site with the new one could resolve a conflict with a third differently.
+/// Otherwise a site with the old version and a site with the new one could resolve a conflict with a third
+/// differently.
 fn next_stamp(
     cx: &mut Ctx,
     record: &Record,
@@ -140,7 +141,8 @@ pub(crate) fn merge(
     }
     if is_long(theirs) && record.versions == theirs.versions && cx.known_of_key(key).descends(&theirs.context)
     {
-        // It adds only entries that this site would prune. Storing them again could make them circulate forever.
+        // It adds only entries that this site would prune. Storing them again could make them circulate
+        // forever.
         return;
     }
     let before = record.clone();

@@ -1,5 +1,5 @@
-//! Checks the pages of a resynchronization for records that corruption has moved away. The peer deletes the keys that a
-//! page lacks, so such a record must be repaired first.
+//! Checks the pages of a resynchronization for records that corruption has moved away. The peer deletes the
+//! keys that a page lacks, so such a record must be repaired first.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,8 @@ impl Audit {
         Ok(())
     }
 
-    /// Returns the first key that a page lacks, although it had a record when the read began at `last_change`.
+    /// Returns the first key that a page lacks, although it had a record when the read began at
+    /// `last_change`.
     pub(crate) fn first_missing(&self, place: &Place, last_change: u64, scanned: &Scanned) -> Option<Bytes> {
         let last = scanned.records.last().filter(|_| !scanned.ended).map(|(key, _)| key);
         let expected = self.keys.range(place.cursor.clone().unwrap_or_default()..);

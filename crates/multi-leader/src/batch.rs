@@ -99,7 +99,8 @@ impl Batch<'_> {
         self.evictor.start(self.cx, self.puller, self.server);
     }
 
-    /// Merges a peer's page with the local records in its range, and deletes the versions that the peer has deleted.
+    /// Merges a peer's page with the local records in its range, and deletes the versions that the peer has
+    /// deleted.
     fn compare(&mut self, from: NodeId, mut page: Page, scanned: Scanned) {
         let Page { place, records, known, .. } = &mut page;
         // The comparison ends where the shorter of the two ranges does.

@@ -15,8 +15,8 @@ use super::scope::Scope;
 pub struct Config {
     /// This site's node ID.
     pub node: NodeId,
-    /// The linked sites, at most 64, and the keys sent to each. Configure each link at both ends. Any connected
-    /// topology works.
+    /// The linked sites, at most 64, and the keys sent to each. Configure each link at both ends. Any
+    /// connected topology works.
     pub links: BTreeMap<NodeId, Scope>,
     /// The conflict resolution policy, which must be the same at all sites. Default: last-writer-wins.
     pub conflicts: Conflicts,
@@ -24,37 +24,37 @@ pub struct Config {
     /// resynchronization. Default: 65,536; zero is allowed.
     ///
     /// Up to 1,048,576 tombstones are also kept for active peers that have not pulled them, so that one
-    /// resynchronization is enough. A peer is active if it pulled within twice the sum of [`idle`](Self::idle) and
-    /// [`resend_after`](Self::resend_after).
+    /// resynchronization is enough. A peer is active if it pulled within twice the sum of
+    /// [`idle`](Self::idle) and [`resend_after`](Self::resend_after).
     ///
-    /// A tombstone for writes that have not arrived here is kept until they arrive. Under last-writer-wins, a tombstone
-    /// is also kept until all earlier writes of all sites have arrived, so none is evicted while a site is unreachable.
-    /// Remove the links to a site that has left permanently.
+    /// A tombstone for writes that have not arrived here is kept until they arrive. Under last-writer-wins, a
+    /// tombstone is also kept until all earlier writes of all sites have arrived, so none is evicted while a
+    /// site is unreachable. Remove the links to a site that has left permanently.
     pub removed_max: u64,
-    /// Maximum clock skew. A timestamp further in the future causes [`Event::Ahead`](super::Event::Ahead) and does not
-    /// advance the local clock. Default: 500 ms.
+    /// Maximum clock skew. A timestamp further in the future causes [`Event::Ahead`](super::Event::Ahead) and
+    /// does not advance the local clock. Default: 500 ms.
     pub drift_max: Duration,
-    /// Record bytes per message; a larger record is sent alone. Each link has one batch in flight. Default: 256 KiB;
-    /// minimum: 1 KiB.
+    /// Record bytes per message; a larger record is sent alone. Each link has one batch in flight. Default:
+    /// 256 KiB; minimum: 1 KiB.
     pub batch_bytes_max: usize,
-    /// Heartbeat interval: how long a pull waits for changes before it gets an empty reply. Default: 1 s; minimum: 1
-    /// ms.
+    /// Heartbeat interval: how long a pull waits for changes before it gets an empty reply. Default: 1 s;
+    /// minimum: 1 ms.
     pub idle: Duration,
-    /// Time beyond [`idle`](Self::idle) after which an unanswered request is resent. Use about ten round trips.
-    /// It doubles with each resend, until the whole wait has doubled. Data in flight is not sent again, so a slow link
-    /// needs no larger value. Default: 1 s; minimum: 1 ms.
+    /// Time beyond [`idle`](Self::idle) after which an unanswered request is resent. Use about ten round
+    /// trips. It doubles with each resend, until the whole wait has doubled. Data in flight is not sent
+    /// again, so a slow link needs no larger value. Default: 1 s; minimum: 1 ms.
     pub resend_after: Duration,
     /// Maximum value size in bytes, up to 64 MiB. Default: 1 MiB.
     pub value_bytes_max: usize,
-    /// Maximum total size of a key's versions; a write that would exceed it is rejected. Default: 2 MiB; minimum:
-    /// [`value_bytes_max`](Self::value_bytes_max).
+    /// Maximum total size of a key's versions; a write that would exceed it is rejected. Default: 2 MiB;
+    /// minimum: [`value_bytes_max`](Self::value_bytes_max).
     ///
-    /// A record must fit in one transport message. If versions are [kept](Conflicts::Keep), each concurrently writing
-    /// site can add this many bytes. An [oversized](super::Event::Oversized) record is not replicated until a
-    /// write replaces its versions. Other keys are.
+    /// A record must fit in one transport message. If versions are [kept](Conflicts::Keep), each concurrently
+    /// writing site can add this many bytes. An [oversized](super::Event::Oversized) record is not replicated
+    /// until a write replaces its versions. Other keys are.
     pub record_bytes_max: usize,
-    /// Maximum versions per key; a write that would add more is rejected. Only writes with an explicit context can
-    /// create more than one per site. Default: 64; range: 1 to 65,535.
+    /// Maximum versions per key; a write that would add more is rejected. Only writes with an explicit
+    /// context can create more than one per site. Default: 64; range: 1 to 65,535.
     pub versions_max: usize,
     /// Maximum queued client requests. Default: 16,384; minimum: 1.
     pub requests_max: usize,
@@ -85,7 +85,8 @@ impl Config {
         self.filtered_link(to, Scope::everything())
     }
 
-    /// Adds a link that sends only the keys in `scope`. The other site's configuration controls the reverse direction.
+    /// Adds a link that sends only the keys in `scope`. The other site's configuration controls the reverse
+    /// direction.
     #[must_use]
     pub fn filtered_link(mut self, to: impl Into<NodeId>, scope: Scope) -> Self {
         self.links.insert(to.into(), scope);

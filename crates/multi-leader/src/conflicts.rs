@@ -7,19 +7,19 @@ use super::record::Version;
 
 /// Resolves two or more concurrent values, given in ascending timestamp order.
 ///
-/// It runs on each read, with the same values in the same order at all converged sites, so it need not be associative
-/// or idempotent. It must depend only on its arguments. If it panics, the read fails with
+/// It runs on each read, with the same values in the same order at all converged sites, so it need not be
+/// associative or idempotent. It must depend only on its arguments. If it panics, the read fails with
 /// [`Error::Unsettled`](super::Error::Unsettled).
 pub type ResolveFn = fn(key: &[u8], values: &[Bytes]) -> Bytes;
 
 /// The conflict resolution policy for concurrent writes.
 ///
-/// Sites with different variants do not replicate to each other and emit [`Event::Refused`](super::Event::Refused).
-/// They cannot check that their functions agree. Changing a site with records to or from `LastWriter` needs
-/// [`change_conflicts`](super::change_conflicts).
+/// Sites with different variants do not replicate to each other and emit
+/// [`Event::Refused`](super::Event::Refused). They cannot check that their functions agree. Changing a site
+/// with records to or from `LastWriter` needs [`change_conflicts`](super::change_conflicts).
 ///
-/// With the `serde` feature, a config file can name `"last_writer"` or `"keep"`. The variants that hold a function must
-/// be set in code, and fail to serialize.
+/// With the `serde` feature, a config file can name `"last_writer"` or `"keep"`. The variants that hold a
+/// function must be set in code, and fail to serialize.
 ///
 /// ```
 /// use quorate_multi_leader::{Config, Conflicts};
@@ -44,8 +44,8 @@ pub enum Conflicts {
     /// [`Event::Conflict`](super::Event::Conflict).
     #[default]
     LastWriter,
-    /// All values are kept as siblings until a write that has seen them replaces them. A value wins over a concurrent
-    /// delete.
+    /// All values are kept as siblings until a write that has seen them replaces them. A value wins over a
+    /// concurrent delete.
     Keep,
     /// All values are kept, and reads merge them pairwise. If the function panics, the read fails with
     /// [`Error::Unsettled`](super::Error::Unsettled).
@@ -84,8 +84,8 @@ impl Conflicts {
         lost
     }
 
-    /// Returns the value that a read sees; for [`Conflicts::Keep`], the latest. A panic of the application's function
-    /// becomes an error, so that it does not stop the site.
+    /// Returns the value that a read sees; for [`Conflicts::Keep`], the latest. A panic of the application's
+    /// function becomes an error, so that it does not stop the site.
     pub(crate) fn resolve(self, key: &[u8], versions: &[Version]) -> std::thread::Result<Option<Bytes>> {
         let values = live(versions);
         if values.len() < 2 {

@@ -1,4 +1,5 @@
-//! The state that all components of a site share: its configuration, clock, stored metadata, index and outbox.
+//! The state that all components of a site share: its configuration, clock, stored metadata, index and
+//! outbox.
 
 use bytes::{Bytes, BytesMut};
 use quorate_clocks::{Dot, HybridStamp, VersionVector};
@@ -86,7 +87,8 @@ pub(crate) enum Purpose {
 }
 
 impl Purpose {
-    /// Whether the records are sent with the version vector from before the read, to show what they have replaced.
+    /// Whether the records are sent with the version vector from before the read, to show what they have
+    /// replaced.
     pub(crate) const fn has_vector(&self) -> bool {
         matches!(self, Self::Page(_) | Self::Fetch(_))
     }
@@ -98,7 +100,8 @@ impl Ctx {
         let Metadata { counts, identity, knowledge, evicted, writes, .. } = metadata;
         let mut out = outbox::Outbox::new(boot, Output::Work);
         out.extend(writes);
-        // The clock need not survive a restart, because a write's timestamp exceeds those of the versions it replaces.
+        // The clock need not survive a restart, because a write's timestamp exceeds those of the versions it
+        // replaces.
         let mut clock = StampClock::new(0, config.drift_max);
         clock.reserved(UNRESERVED);
         Self {
@@ -172,7 +175,8 @@ impl Ctx {
         Dot::new(self.identity.epochs.current, self.counts.writes + 1)
     }
 
-    /// Makes `version` a new write of this site. Returns `None`, changing nothing, if `context` has no room for it.
+    /// Makes `version` a new write of this site. Returns `None`, changing nothing, if `context` has no room
+    /// for it.
     pub(crate) fn reissue(&mut self, version: &mut Version, context: &mut VersionVector) -> Option<()> {
         let dot = self.next_dot()?;
         context.raise(dot.actor(), dot.counter()).ok()?;

@@ -1,7 +1,8 @@
 //! The typed messages that the protocol logic sends and receives.
 //!
-//! The public [`Message`](super::Message) is frozen at wire format 1, so [`compat`] converts at the node's edge. To
-//! extend the protocol, add a [`Protocol`] version. A reply must use no later version than the pull that it answers.
+//! The public [`Message`](super::Message) is frozen at wire format 1, so [`compat`] converts at the node's
+//! edge. To extend the protocol, add a [`Protocol`] version. A reply must use no later version than the pull
+//! that it answers.
 
 pub(crate) mod compat;
 
@@ -63,8 +64,8 @@ pub(crate) struct Pull {
     pub(crate) policy: u8,
     /// Whether the reply should carry [`Changes::ages`]. False in version 1.
     pub(crate) wants_ages: bool,
-    /// Whether the sender has skipped a record, so that `known` cannot grow. `None` if it is too old to understand
-    /// [`Page::is_partial`].
+    /// Whether the sender has skipped a record, so that `known` cannot grow. `None` if it is too old to
+    /// understand [`Page::is_partial`].
     pub(crate) is_skipping: Option<bool>,
 }
 
@@ -76,8 +77,8 @@ pub(crate) struct Changes {
     pub(crate) records: Vec<(Bytes, Record)>,
     /// Present if no more changes follow.
     pub(crate) known: Option<VersionVector>,
-    /// See [`Horizon`](super::horizon::Horizon). Version 1 says nothing about the sites behind the sender, and counts
-    /// as all zeros.
+    /// See [`Horizon`](super::horizon::Horizon). Version 1 says nothing about the sites behind the sender,
+    /// and counts as all zeros.
     pub(crate) ages: Vec<u64>,
 }
 
@@ -91,7 +92,8 @@ pub(crate) struct Page {
     pub(crate) known: VersionVector,
     /// The deletes whose tombstones the sender has evicted. In version 1, that can be any in `known`.
     pub(crate) evicted: VersionVector,
-    /// Whether a withheld key lies before this page, so that the resynchronization does not deliver all of `known`.
+    /// Whether a withheld key lies before this page, so that the resynchronization does not deliver all of
+    /// `known`.
     pub(crate) is_partial: bool,
 }
 

@@ -1,8 +1,8 @@
 //! Per-start identifiers, which make a restart on an older copy of the storage safe.
 //!
-//! A site cannot tell such a restart from a normal one, so each start begins an epoch with a new ID. The ID is the
-//! origin of the site's writes, so no version number is reused. It also marks the checkpoints given to peers, so the
-//! site recognizes one that refers to changes it has lost.
+//! A site cannot tell such a restart from a normal one, so each start begins an epoch with a new ID. The ID
+//! is the origin of the site's writes, so no version number is reused. It also marks the checkpoints given to
+//! peers, so the site recognizes one that refers to changes it has lost.
 
 use quorate_core::{BootId, StoreId};
 use xxhash_rust::xxh3::xxh3_64;
@@ -27,13 +27,14 @@ impl Epochs {
 
     /// Returns the [`Place::store`] of a checkpoint that is issued when the newest change is `last`.
     ///
-    /// The position alone is not enough: a peer may have passed a key's old position after a lost change moved it.
+    /// The position alone is not enough: a peer may have passed a key's old position after a lost change
+    /// moved it.
     pub(crate) fn mark(&self, last: u64) -> StoreId {
         mix(self.current, last)
     }
 
-    /// Returns the mark of a provisional checkpoint: one that has passed a withheld record, and so must go back to
-    /// `resume` later. [`holds`](Self::holds) rejects it, as do earlier releases.
+    /// Returns the mark of a provisional checkpoint: one that has passed a withheld record, and so must go
+    /// back to `resume` later. [`holds`](Self::holds) rejects it, as do earlier releases.
     pub(crate) fn provisional_mark(&self, resume: u64) -> StoreId {
         mix(self.current, PROVISIONAL | resume)
     }
@@ -44,7 +45,8 @@ impl Epochs {
         (store_tag(place.store) == store_tag(self.current) && resume <= place.position).then_some(resume)
     }
 
-    /// Whether this storage, whose newest change is `last`, holds all changes made before the checkpoint was issued.
+    /// Whether this storage, whose newest change is `last`, holds all changes made before the checkpoint was
+    /// issued.
     pub(crate) fn holds(&self, place: &Place, last: u64) -> bool {
         [(self.current, last)].iter().chain(self.past.iter().rev()).any(|(epoch, last)| {
             let issued_at = (place.store.get() ^ epoch.get()) as u64 & !PROBE;

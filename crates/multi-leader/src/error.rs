@@ -15,7 +15,8 @@ pub enum Error {
         /// Why it is invalid.
         reason: &'static str,
     },
-    /// The key would have too many versions. Nothing was changed. Read the key and write with the returned context.
+    /// The key would have too many versions. Nothing was changed. Read the key and write with the returned
+    /// context.
     #[error(
         "write rejected: the key is at its limit of {limit} versions; read it and replace them with `put_over`"
     )]
@@ -23,8 +24,8 @@ pub enum Error {
         /// The configured limit.
         limit: usize,
     },
-    /// The key's versions would be too large in total. Nothing was changed. Read the key and write with the returned
-    /// context.
+    /// The key's versions would be too large in total. Nothing was changed. Read the key and write with the
+    /// returned context.
     #[error(
         "write rejected: the key's versions would exceed {limit} bytes; read it and replace them with `put_over`"
     )]
@@ -32,15 +33,15 @@ pub enum Error {
         /// The configured limit.
         limit: usize,
     },
-    /// The stored record is corrupt. Nothing was changed. Retry after all linked sites have answered the repair
-    /// request, or overwrite the key without a context.
+    /// The stored record is corrupt. Nothing was changed. Retry after all linked sites have answered the
+    /// repair request, or overwrite the key without a context.
     #[error(
         "the stored record is corrupt and nothing was changed; retry after the linked sites have repaired it, or \
          overwrite it with `put`"
     )]
     Damaged,
-    /// The [`Conflicts`](super::Conflicts) function panicked on these values. The site keeps running. Fix the function,
-    /// or overwrite the key with or without [`Seen::context`].
+    /// The [`Conflicts`](super::Conflicts) function panicked on these values. The site keeps running. Fix the
+    /// function, or overwrite the key with or without [`Seen::context`].
     #[error("read failed: the conflict resolver panicked on {} values; fix it or overwrite the key", .0.values.len())]
     Unsettled(Box<Seen>),
     /// The request queue is full. The request was not started.

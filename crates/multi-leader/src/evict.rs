@@ -30,8 +30,8 @@ pub(crate) struct Evictor {
 pub(crate) struct Evicted {
     /// Covers all of them.
     pub(crate) all: VersionVector,
-    /// Covers those learned in a resynchronization. They were never in the change index, so a peer that lacks them
-    /// must resynchronize too, whatever its position.
+    /// Covers those learned in a resynchronization. They were never in the change index, so a peer that lacks
+    /// them must resynchronize too, whatever its position.
     pub(crate) unlisted: VersionVector,
     /// Whether this differs from the stored entry.
     pub(crate) is_dirty: bool,
@@ -92,7 +92,8 @@ impl Evictor {
         }
         let known = cx.known_of_key(key);
         let is_corrupt = *state == State::Corrupt;
-        // Only the tombstone shows that a version still in flight is deleted. A corrupt one is repaired first.
+        // Only the tombstone shows that a version still in flight is deleted. A corrupt one is repaired
+        // first.
         if !known.descends(&stored.record.context) || is_corrupt && !cx.config.links.is_empty() {
             self.blocked = self.blocked.max(change);
             return;

@@ -1,8 +1,8 @@
 //! Finds the changes that no earlier write can still conflict with.
 //!
-//! Under last-writer-wins, a tombstone must outlive all puts made before it, at any site. A site knows only its
-//! neighbors, so each reports, for each distance in links, the age up to which it has all writes made within that
-//! distance. Ages are measured on monotonic clocks, so a wrong wall clock has no effect.
+//! Under last-writer-wins, a tombstone must outlive all puts made before it, at any site. A site knows only
+//! its neighbors, so each reports, for each distance in links, the age up to which it has all writes made
+//! within that distance. Ages are measured on monotonic clocks, so a wrong wall clock has no effect.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use quorate_core::Time;
 use super::context::Ctx;
 use super::pull::Puller;
 
-/// For each distance from a peer, the local time before which all writes made within that distance have arrived.
+/// For each distance from a peer, the local time before which all writes made within that distance have
+/// arrived.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Horizon([Option<Time>; HOPS_MAX]);
 

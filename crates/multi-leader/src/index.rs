@@ -1,7 +1,7 @@
 //! Stored records and index entries, and an in-memory summary that detects missing ones.
 //!
-//! A checksum reveals a corrupt key only where the entry ends up. At its own key the entry is just absent, and an absent
-//! record would replicate as a delete.
+//! A checksum reveals a corrupt key only where the entry ends up. At its own key the entry is just absent,
+//! and an absent record would replicate as a delete.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};
@@ -104,8 +104,8 @@ impl Index {
         before
     }
 
-    /// Decodes a scan of the change index that began at change `first`, when the newest was at least `last`. Returns
-    /// `None` if an entry is corrupt or missing.
+    /// Decodes a scan of the change index that began at change `first`, when the newest was at least `last`.
+    /// Returns `None` if an entry is corrupt or missing.
     pub(crate) fn verify(&self, scanned: &Scanned, first: u64, last: u64) -> Option<Vec<(u64, Bytes)>> {
         let listed = scanned.records.iter().map(|entry| read_entry(CHANGES, entry));
         let listed: Vec<_> = listed.collect::<Option<_>>()?;

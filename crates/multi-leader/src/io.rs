@@ -128,8 +128,9 @@ pub enum Event {
         /// The discarded versions.
         lost: Vec<Version>,
     },
-    /// A change's timestamp is more than [`drift_max`](super::Config::drift_max) in the future, so a clock is or was
-    /// wrong. The change is accepted; see the [crate page](crate#guarantees) for how it fares in conflicts.
+    /// A change's timestamp is more than [`drift_max`](super::Config::drift_max) in the future, so a clock is
+    /// or was wrong. The change is accepted; see the [crate page](crate#guarantees) for how it fares in
+    /// conflicts.
     Ahead {
         /// The site that sent the change.
         from: NodeId,
@@ -143,8 +144,8 @@ pub enum Event {
         /// The peer.
         with: NodeId,
     },
-    /// A stored record is corrupt. Its key is neither sent nor received, while other keys replicate. Emitted on each
-    /// access, and periodically, until the record is [repaired](Self::Mended) or overwritten here.
+    /// A stored record is corrupt. Its key is neither sent nor received, while other keys replicate. Emitted
+    /// on each access, and periodically, until the record is [repaired](Self::Mended) or overwritten here.
     Damaged {
         /// The key.
         key: Bytes,
@@ -154,18 +155,20 @@ pub enum Event {
     Mended {
         /// The key.
         key: Bytes,
-        /// Whether the repair is known to be complete. If not, this site's latest unreplicated write may be lost.
+        /// Whether the repair is known to be complete. If not, this site's latest unreplicated write may be
+        /// lost.
         is_whole: bool,
     },
-    /// An index entry, a link's checkpoint or a record's key is corrupt. The site rebuilds the first two from its records
-    /// and its peers. The record of a corrupt key is also reported as [`Damaged`](Self::Damaged) when it is needed.
+    /// An index entry, a link's checkpoint or a record's key is corrupt. The site rebuilds the first two from
+    /// its records and its peers. The record of a corrupt key is also reported as [`Damaged`](Self::Damaged)
+    /// when it is needed.
     #[non_exhaustive]
     MetadataDamaged {
         /// The corrupt item.
         what: &'static str,
     },
-    /// A peer holds writes from this site that are missing here, because the storage is an older copy. They replicate
-    /// back.
+    /// A peer holds writes from this site that are missing here, because the storage is an older copy. They
+    /// replicate back.
     Rewound {
         /// The peer.
         by: NodeId,
@@ -177,8 +180,9 @@ pub enum Event {
         /// The cause.
         reason: &'static str,
     },
-    /// A key's concurrent versions do not fit in one message together, so this site withholds the key from its peers.
-    /// Other keys replicate. Emitted periodically until a write at any site replaces enough of the versions.
+    /// A key's concurrent versions do not fit in one message together, so this site withholds the key from
+    /// its peers. Other keys replicate. Emitted periodically until a write at any site replaces enough of the
+    /// versions.
     #[non_exhaustive]
     Oversized {
         /// The key.
@@ -206,7 +210,8 @@ impl Recovered {
     ///
     /// # Errors
     ///
-    /// Fails if the storage cannot be read, belongs to another replication style, or holds an unfinished restore.
+    /// Fails if the storage cannot be read, belongs to another replication style, or holds an unfinished
+    /// restore.
     pub fn read(storage: &dyn Storage) -> Result<Self, StorageError> {
         let quorate_storage::Recovered { store, states } = storage.recover()?;
         Tenant::MultiLeader.check(&states)?;
@@ -229,8 +234,8 @@ pub(crate) const CHANGES: KeyspaceId = KeyspaceId::new(1);
 pub(crate) const REMOVED: KeyspaceId = KeyspaceId::new(2);
 /// Each link's checkpoint, under the peer's big-endian node ID.
 pub(crate) const LINKS: KeyspaceId = KeyspaceId::new(3);
-/// The index of long contexts: the entries of the change index whose records wait to be pruned. It may hold obsolete
-/// entries, and a missing one costs only space.
+/// The index of long contexts: the entries of the change index whose records wait to be pruned. It may hold
+/// obsolete entries, and a missing one costs only space.
 pub(crate) const LONG: KeyspaceId = KeyspaceId::new(4);
 
 /// The site's counters.

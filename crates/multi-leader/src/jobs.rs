@@ -1,5 +1,5 @@
-//! The queue of requests and replicated changes. They run in order, in batches that each take one storage read and one
-//! write.
+//! The queue of requests and replicated changes. They run in order, in batches that each take one storage
+//! read and one write.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -109,8 +109,8 @@ impl Jobs {
         cx.read(Purpose::Batch, keys(&self.batch), BATCH_BYTES_MAX);
     }
 
-    /// Takes the batch and its keys, after a read that returned `records` of them. The first job whose record was left
-    /// out returns to the queue, with all later ones.
+    /// Takes the batch and its keys, after a read that returned `records` of them. The first job whose record
+    /// was left out returns to the queue, with all later ones.
     pub(crate) fn take_batch(&mut self, records: usize) -> (Vec<Job>, Vec<Bytes>) {
         let mut jobs = std::mem::take(&mut self.batch);
         let keys = keys(&jobs);

@@ -8,8 +8,8 @@ use super::scope::Scope;
 
 /// The version vectors of the writes that this site has applied, one for each scope.
 ///
-/// A filtered link says nothing about the keys that it omits. So the vector for a set of keys is the join of those whose
-/// scopes include all of them.
+/// A filtered link says nothing about the keys that it omits. So the vector for a set of keys is the join of
+/// those whose scopes include all of them.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct Knowledge(Vec<(Scope, VersionVector)>);
 
@@ -34,7 +34,8 @@ impl Knowledge {
         self.0.iter().any(|(scope, known)| known.contains(dot) && scope.contains(key))
     }
 
-    /// Adopts a peer's vector once all its changes in `scope` have arrived. Returns whether it covers new writes.
+    /// Adopts a peer's vector once all its changes in `scope` have arrived. Returns whether it covers new
+    /// writes.
     pub(crate) fn learn(&mut self, scope: &Scope, known: &VersionVector) -> bool {
         if self.of_scope(scope).descends(known) {
             return false;

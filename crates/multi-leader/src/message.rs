@@ -20,8 +20,8 @@ pub enum Message {
         known: VersionVector,
         /// Whether the answer may wait until there is a change.
         hold: bool,
-        /// The sender's conflict policy: 0 for `LastWriter`, 1 for `Keep`, 2 for `Merge`, 3 for `Resolve`. A site with
-        /// a different policy does not reply, because the two would not converge.
+        /// The sender's conflict policy: 0 for `LastWriter`, 1 for `Keep`, 2 for `Merge`, 3 for `Resolve`. A
+        /// site with a different policy does not reply, because the two would not converge.
         settles: u8,
     },
     /// A batch of changes, possibly empty.
@@ -57,8 +57,8 @@ pub enum Message {
         /// The keys.
         keys: Vec<Bytes>,
     },
-    /// The reply to a fetch. Each record's context is all that the site knows for the key, or empty if the link
-    /// excludes the key. Corrupt and oversized records are omitted.
+    /// The reply to a fetch. Each record's context is all that the site knows for the key, or empty if the
+    /// link excludes the key. Corrupt and oversized records are omitted.
     Fetched {
         /// Copied from the request.
         call: u64,

@@ -1,7 +1,8 @@
 //! The metadata entries, and their migration from storage format 1.
 //!
-//! Format 2 always has all four entries, each with a checksum. Format 1 has no identity entry, and its counters have a
-//! length that those of format 2 do not. So neither a corrupt value nor a corrupt name makes one pass for the other.
+//! Format 2 always has all four entries, each with a checksum. Format 1 has no identity entry, and its
+//! counters have a length that those of format 2 do not. So neither a corrupt value nor a corrupt name makes
+//! one pass for the other.
 
 use std::collections::BTreeMap;
 
@@ -32,8 +33,8 @@ use super::wire::{put_place, read_place};
 
 /// Changes the conflict policy that a stopped site's storage is bound to. Blocks on I/O.
 ///
-/// A site with records does not start if [`Config::conflicts`] changes to or from [`Conflicts::LastWriter`], which
-/// discards siblings. Let all sites catch up, stop them, and call this on the storage of each.
+/// A site with records does not start if [`Config::conflicts`] changes to or from [`Conflicts::LastWriter`],
+/// which discards siblings. Let all sites catch up, stop them, and call this on the storage of each.
 ///
 /// # Errors
 ///

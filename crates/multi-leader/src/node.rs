@@ -1,4 +1,5 @@
-//! The state machine: it routes each input to a component, and runs the components' pending work when it is polled.
+//! The state machine: it routes each input to a component, and runs the components' pending work when it is
+//! polled.
 
 #[cfg(feature = "driver")]
 mod redundancy;
@@ -33,8 +34,8 @@ use super::status::Status;
 
 /// One site as a sans-IO state machine. Most applications use [`Site`](super::Site), which runs it on Tokio.
 ///
-/// A driver follows the [`Core`] contract, executes each [`Work`](quorate_storage::io::Work) request, and sends
-/// [`Input::Wall`].
+/// A driver follows the [`Core`] contract, executes each [`Work`](quorate_storage::io::Work) request, and
+/// sends [`Input::Wall`].
 #[derive(Clone, Debug)]
 pub struct Node {
     cx: Ctx,
@@ -51,13 +52,13 @@ pub struct Node {
 }
 
 impl Node {
-    /// Creates a site from its recovered state. `boot` must be random on each start, also after a restore: it keeps
-    /// version numbers from being reused.
+    /// Creates a site from its recovered state. `boot` must be random on each start, also after a restore: it
+    /// keeps version numbers from being reused.
     ///
     /// # Errors
     ///
-    /// Fails if the configuration is invalid, or the recovered state is corrupt, another node's, or written under
-    /// another conflict policy.
+    /// Fails if the configuration is invalid, or the recovered state is corrupt, another node's, or written
+    /// under another conflict policy.
     pub fn new(config: Config, recovered: &Recovered, boot: BootId, now: Time) -> Result<Self, ConfigError> {
         config.validate().map_err(Broken::logged)?;
         let mut metadata = Metadata::open(&config, recovered, boot)?;
@@ -83,8 +84,8 @@ impl Node {
 
     /// Sets the largest [encoded](super::wire) message that the transport carries. Default: unlimited.
     ///
-    /// The site withholds a record that leaves less than 32 KiB of that for the rest of its message, and emits
-    /// [`Event::Oversized`].
+    /// The site withholds a record that leaves less than 32 KiB of that for the rest of its message, and
+    /// emits [`Event::Oversized`].
     pub fn set_message_bytes_max(&mut self, bytes: usize) {
         self.cx.sendable_bytes_max = bytes.saturating_sub(HEAD_BYTES);
     }
@@ -107,8 +108,8 @@ impl Node {
         self.cx.known(scope)
     }
 
-    /// Allows the next site that is heard as `peer` to be of another cluster. The two clusters then become one, and
-    /// their records merge. This cannot be undone. The permission ends when the site stops.
+    /// Allows the next site that is heard as `peer` to be of another cluster. The two clusters then become
+    /// one, and their records merge. This cannot be undone. The permission ends when the site stops.
     ///
     /// # Errors
     ///

@@ -44,5 +44,6 @@ fn emit(cx: &mut Ctx, key: &Bytes, bytes: usize) {
     cx.event(Event::Oversized { key: key.clone(), bytes, limit: cx.sendable_bytes_max });
 }
 
-/// How many keys are reported at a time. Further ones are withheld too, and found again when these have changed.
+/// How many keys are reported at a time. Further ones are withheld too, and found again when these have
+/// changed.
 const KEYS_MAX: usize = 64;

@@ -1,11 +1,12 @@
 //! Drops the origins of earlier starts from a record's context, which would otherwise grow with each restart.
 //!
-//! A pruned record is like one that was deleted, evicted and written again, so pruning counts as the eviction of the
-//! last change that had the whole context. A peer that has missed that change resynchronizes, and so drops the versions
-//! that the context no longer covers.
+//! A pruned record is like one that was deleted, evicted and written again, so pruning counts as the eviction
+//! of the last change that had the whole context. A peer that has missed that change resynchronizes, and so
+//! drops the versions that the context no longer covers.
 //!
-//! A write prunes the context that it inherits. A resynchronization, a repair or a client can also supply a long
-//! context, which must reach the peers first. [`Pruner`] prunes such a record later, without a new change.
+//! A write prunes the context that it inherits. A resynchronization, a repair or a client can also supply a
+//! long context, which must reach the peers first. [`Pruner`] prunes such a record later, without a new
+//! change.
 
 use std::collections::BTreeMap;
 
@@ -110,7 +111,8 @@ pub(crate) fn prune(cx: &mut Ctx, server: &Server, key: &Bytes, before: &Record,
 /// Prunes the record of this change in place, unless the key has changed since.
 pub(crate) fn prune_stored(cx: &mut Ctx, server: &mut Server, key: &Bytes, entry: &mut Entry, change: u64) {
     let Entry { stored, state, unpruned } = entry;
-    // Such a read could return the pruned record, and pair it with an older vector that lacks the dropped entries.
+    // Such a read could return the pruned record, and pair it with an older vector that lacks the dropped
+    // entries.
     if stored.change != change || *state != State::Unchanged || cx.reads_with_vector > 0 {
         return;
     }
@@ -124,8 +126,8 @@ pub(crate) fn prune_stored(cx: &mut Ctx, server: &mut Server, key: &Bytes, entry
     }
 }
 
-/// The context to give a client. It includes the origins that any site may have pruned from the record, because the
-/// client can take it to a site that still holds their versions.
+/// The context to give a client. It includes the origins that any site may have pruned from the record,
+/// because the client can take it to a site that still holds their versions.
 pub(crate) fn unpruned_context(cx: &Ctx, key: &[u8], record: &Record) -> VersionVector {
     let mut context = record.context.clone();
     let newest = newest_counts(record);
@@ -139,7 +141,8 @@ pub(crate) fn unpruned_context(cx: &Ctx, key: &[u8], record: &Record) -> Version
     context
 }
 
-/// Adds a client's context to a record's, except for origins that the record lacks and the site's vector covers.
+/// Adds a client's context to a record's, except for origins that the record lacks and the site's vector
+/// covers.
 pub(crate) fn merge_seen(
     cx: &Ctx,
     key: &[u8],

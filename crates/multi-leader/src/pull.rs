@@ -1,8 +1,8 @@
-//! The receiving side of the links. Records and a link's checkpoint are written in one batch, so a crash skips no
-//! change.
+//! The receiving side of the links. Records and a link's checkpoint are written in one batch, so a crash
+//! skips no change.
 //!
-//! After a record that cannot be merged, a link pulls on without moving its checkpoint or adopting the peer's version
-//! vector. It goes back to the checkpoint once the local record has changed.
+//! After a record that cannot be merged, a link pulls on without moving its checkpoint or adopting the peer's
+//! version vector. It goes back to the checkpoint once the local record has changed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,7 +48,8 @@ struct Upstream {
     skew: i64,
     /// The ID of the last pull. Each process incarnation starts at a different number.
     call: u64,
-    /// The ID of the last answered pull. Later ones repeat one request, so a reply to any of them is accepted.
+    /// The ID of the last answered pull. Later ones repeat one request, so a reply to any of them is
+    /// accepted.
     answered_call: u64,
     /// When the open pull was first sent.
     first_sent: Time,
@@ -235,8 +236,8 @@ impl Puller {
         has_learned
     }
 
-    /// Finishes a page. After the last one, this site holds all that the peer held at the first. Returns whether the
-    /// site's version vector has grown.
+    /// Finishes a page. After the last one, this site holds all that the peer held at the first. Returns
+    /// whether the site's version vector has grown.
     pub(crate) fn advance_page(
         &mut self,
         cx: &mut Ctx,
@@ -246,7 +247,8 @@ impl Puller {
         let Some(link) = self.finish_reply(from) else { return false };
         link.behind = None;
         if link.skipped.is_some() {
-            // A peer of an earlier release may start the next resynchronization at once, so pause after the last page.
+            // A peer of an earlier release may start the next resynchronization at once, so pause after the
+            // last page.
             link.last_sent = place.cursor.is_none().then_some(cx.now);
             link.resends = 0;
             link.ahead = Some(place);
@@ -348,7 +350,8 @@ impl Upstream {
         true
     }
 
-    /// Adopts the peer's version vector once all its changes have arrived. Returns whether it covers new writes.
+    /// Adopts the peer's version vector once all its changes have arrived. Returns whether it covers new
+    /// writes.
     fn learn(&self, cx: &mut Ctx, from: NodeId, scope: &Scope, known: &VersionVector) -> bool {
         if self.caught_up.is_none() {
             let missing = known.delta_since(&cx.known(scope));

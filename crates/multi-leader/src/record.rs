@@ -11,10 +11,11 @@ use super::conflicts::Conflicts;
 /// A write that no other write has replaced.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Version {
-    /// The write's ID: its origin and sequence number. A site derives a new origin from its store ID at each start.
+    /// The write's ID: its origin and sequence number. A site derives a new origin from its store ID at each
+    /// start.
     pub dot: Dot,
-    /// The origin's hybrid timestamp. Under last-writer-wins, the top six bits count how often the key's timestamp
-    /// had to overtake one from a wrong clock.
+    /// The origin's hybrid timestamp. Under last-writer-wins, the top six bits count how often the key's
+    /// timestamp had to overtake one from a wrong clock.
     pub stamp: HybridStamp,
     /// The value; `None` if the key was removed.
     pub value: Option<Bytes>,
@@ -38,8 +39,8 @@ impl Record {
     /// Merges another site's record and returns the versions that lost a conflict. The merge is commutative,
     /// associative and idempotent.
     ///
-    /// `known` covers further writes that this site has applied. A version in `known` but not in this record was
-    /// deleted and its tombstone evicted.
+    /// `known` covers further writes that this site has applied. A version in `known` but not in this record
+    /// was deleted and its tombstone evicted.
     ///
     /// # Errors
     ///
@@ -59,8 +60,8 @@ impl Record {
                 continue;
             }
             if known.contains(version.dot) {
-                // The version was deleted and its tombstone evicted. The larger context makes this record differ, so
-                // that the sites that still hold the version receive it.
+                // The version was deleted and its tombstone evicted. The larger context makes this record
+                // differ, so that the sites that still hold the version receive it.
                 context.merge(known)?;
             } else {
                 new.push(version.clone());

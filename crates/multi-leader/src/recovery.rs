@@ -1,8 +1,8 @@
-//! Loads the indexes at startup. If they are corrupt or in storage format 1, rebuilds them from the records, which it
-//! migrates to format 2. The site does nothing else meanwhile.
+//! Loads the indexes at startup. If they are corrupt or in storage format 1, rebuilds them from the records,
+//! which it migrates to format 2. The site does nothing else meanwhile.
 //!
-//! Unreadable index entries are deleted, so the stored counts disagree with the indexes until a rebuild has finished.
-//! That restarts the rebuild after a crash.
+//! Unreadable index entries are deleted, so the stored counts disagree with the indexes until a rebuild has
+//! finished. That restarts the rebuild after a crash.
 
 use bytes::Bytes;
 use quorate_storage::internal::outbox::next_page;

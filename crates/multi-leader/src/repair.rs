@@ -1,5 +1,5 @@
-//! Repairs corrupt records by merging the peers' copies. The repair is complete if their contexts cover all writes that
-//! this site had applied.
+//! Repairs corrupt records by merging the peers' copies. The repair is complete if their contexts cover all
+//! writes that this site had applied.
 
 use std::collections::BTreeMap;
 
@@ -200,7 +200,8 @@ impl Repairs {
         let own = VersionVector::from_counts(own).unwrap_or_default();
         let mut with_own = record.context.clone();
         let _ = with_own.merge(&own);
-        // An answer can overtake this site's writes, so they count as lost only once the peers stop gaining them.
+        // An answer can overtake this site's writes, so they count as lost only once the peers stop gaining
+        // them.
         let covered = Some(own.meet(&record.context));
         let is_gaining = std::mem::replace(&mut repair.covered, covered.clone()) != covered;
         if !is_whole && (is_gaining || record.versions.is_empty() || !with_own.descends(&repair.known)) {
@@ -209,7 +210,8 @@ impl Repairs {
             return false;
         }
         if !is_whole {
-            // A lost write can still surface elsewhere. As new writes, the recovered versions replace it at all sites.
+            // A lost write can still surface elsewhere. As new writes, the recovered versions replace it at
+            // all sites.
             record.context = with_own;
             if record.versions.iter_mut().any(|version| cx.reissue(version, &mut record.context).is_none()) {
                 return false;

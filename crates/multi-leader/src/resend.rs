@@ -1,8 +1,8 @@
 //! Keeps a repeated pull from duplicating a reply that is still in flight.
 //!
-//! The sender answers it with a probe: an empty reply with an equivalent checkpoint. The probe queues behind the data,
-//! so the peer ignores it if the data arrives. If the data was lost, the peer pulls with the probe's checkpoint and gets
-//! the data again. This needs no bandwidth estimate and works with version 0.1.0.
+//! The sender answers it with a probe: an empty reply with an equivalent checkpoint. The probe queues behind
+//! the data, so the peer ignores it if the data arrives. If the data was lost, the peer pulls with the
+//! probe's checkpoint and gets the data again. This needs no bandwidth estimate and works with version 0.1.0.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,8 +21,8 @@ pub(crate) struct InFlight {
     losses: u32,
 }
 
-/// The latest changes that are exact copies of a peer's records, which need not be sent back. The peer's version vector
-/// does not cover them while it is catching up itself.
+/// The latest changes that are exact copies of a peer's records, which need not be sent back. The peer's
+/// version vector does not cover them while it is catching up itself.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Received {
     /// The peer's process incarnation. The next may run on an older copy of its storage.

@@ -1,7 +1,8 @@
 //! Cluster identity. Sites have no bootstrap step, so a cluster is the set of stores that have met.
 //!
-//! Two sites belong together if their rosters share a store. Without one, they are of different clusters if each has met another
-//! store under the other's node ID. Otherwise at least one is new to the other, and they merge their rosters.
+//! Two sites belong together if their rosters share a store. Without one, they are of different clusters if
+//! each has met another store under the other's node ID. Otherwise at least one is new to the other, and they
+//! merge their rosters.
 
 use std::collections::BTreeMap;
 
@@ -29,8 +30,8 @@ pub(crate) enum Admission {
     Admitted {
         has_new_members: bool,
     },
-    /// The header has no roster, and its witness is unknown. The peer sends its roster once it sees that the digests
-    /// differ.
+    /// The header has no roster, and its witness is unknown. The peer sends its roster once it sees that the
+    /// digests differ.
     Undecided,
     OtherCluster,
 }
@@ -68,8 +69,9 @@ impl Roster {
         self.members.iter().map(|(store, node)| (*store, *node))
     }
 
-    /// Adapts the roster of a backup that was made under another cluster ID. Each of `nodes` gets a placeholder store,
-    /// which only sites restored with this one share. So it does not pass for a new site if it never met its peers.
+    /// Adapts the roster of a backup that was made under another cluster ID. Each of `nodes` gets a
+    /// placeholder store, which only sites restored with this one share. So it does not pass for a new site
+    /// if it never met its peers.
     pub(crate) fn rename(&mut self, rename: Rename, nodes: impl Iterator<Item = NodeId>) {
         let placeholders = nodes.map(|node| (node.get(), node.get()));
         for (store, node) in std::mem::take(self).members.into_iter().chain(placeholders) {

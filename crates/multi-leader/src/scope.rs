@@ -4,7 +4,8 @@ use quorate_storage::internal::wire::Reader;
 
 /// A replication filter: the key prefixes that a link sends, at most 1,024.
 ///
-/// A key excluded from one link can still arrive by another. A path of links carries the intersection of their scopes.
+/// A key excluded from one link can still arrive by another. A path of links carries the intersection of
+/// their scopes.
 ///
 /// ```
 /// use quorate_multi_leader::{Config, Scope};

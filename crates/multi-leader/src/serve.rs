@@ -1,10 +1,12 @@
-//! The sending side of the links. Each change moves its key to the end of one list, so a peer at the end has caught up.
+//! The sending side of the links. Each change moves its key to the end of one list, so a peer at the end has
+//! caught up.
 //!
-//! Writes that the peer is known to hold are skipped, except deletes. A duplicate changes nothing at the receiver, so
-//! forwarding cannot loop.
+//! Writes that the peer is known to hold are skipped, except deletes. A duplicate changes nothing at the
+//! receiver, so forwarding cannot loop.
 //!
-//! A corrupt or oversized record is withheld. The checkpoints after it are provisional: their replies carry no version
-//! vector that the peer could adopt, and they go back to the withheld change once no record is withheld any more.
+//! A corrupt or oversized record is withheld. The checkpoints after it are provisional: their replies carry
+//! no version vector that the peer could adopt, and they go back to the withheld change once no record is
+//! withheld any more.
 
 use std::collections::BTreeMap;
 
@@ -102,7 +104,8 @@ impl Server {
         })
     }
 
-    /// The change after which active peers still need the tombstones. Evicting those would force a resynchronization.
+    /// The change after which active peers still need the tombstones. Evicting those would force a
+    /// resynchronization.
     pub(crate) fn tombstones_needed_after(&self, cx: &Ctx) -> u64 {
         if cx.counts.tombstones > cx.config.removed_max.saturating_add(NEEDED_TOMBSTONES_MAX) {
             return u64::MAX;
@@ -201,7 +204,8 @@ impl Server {
             place.store = cx.identity.epochs.mark(last);
             place.position = resume;
         }
-        // While a key is left out, a resynchronization does not make the peer's vector grow, and would repeat forever.
+        // While a key is left out, a resynchronization does not make the peer's vector grow, and would repeat
+        // forever.
         let can_learn = !is_provisional(cx, &place) && peer.pull.is_skipping != Some(true);
         let lacks_unlisted = || can_learn && !peer.pull.known.descends(&cx.evicted.unlisted.meet(&known));
         if place.cursor.is_none() && (place.position < last_evicted || lacks_unlisted()) {
@@ -275,7 +279,8 @@ impl Server {
     ) {
         let to = reply.to;
         let Some(peer) = self.peers.get(&to).filter(|peer| peer.awaits(reply.call)) else { return };
-        // A key may have been deleted, evicted and written again during the read. Its record would omit the delete.
+        // A key may have been deleted, evicted and written again during the read. Its record would omit the
+        // delete.
         if cx.counts.last_evicted > reply.after {
             return self.restart_reply(to);
         }
@@ -284,8 +289,8 @@ impl Server {
             reply.is_complete = false;
         }
         let is_copy = |change| peer.boot.is_some_and(|boot| puller.is_copy(to, boot, change));
-        // An evicted delete cannot beat an earlier put that arrives later. So a peer that has applied both may still hold
-        // the value, and always gets the tombstone.
+        // An evicted delete cannot beat an earlier put that arrives later. So a peer that has applied both
+        // may still hold the value, and always gets the tombstone.
         let is_needed = |Stored { change, record }: &Stored| {
             record.is_removed() || !(peer.pull.known.descends(&record.context) || is_copy(*change))
         };
@@ -404,7 +409,8 @@ impl Server {
             place.cursor = Some(key);
         }
         let protocol = self.finish_reply(cx, to, &mut place, &records, false);
-        // Each page carries it, because a tombstone ahead of the cursor may have been evicted since the first.
+        // Each page carries it, because a tombstone ahead of the cursor may have been evicted since the
+        // first.
         let evicted = cx.evicted.all.clone();
         let is_partial = is_provisional(cx, &place);
         cx.send_after_sync(
@@ -435,7 +441,8 @@ impl Server {
         reply_protocol(cx, to, peer.boot)
     }
 
-    /// Returns the peer if it still waits for this read. A pull from another checkpoint makes earlier reads obsolete.
+    /// Returns the peer if it still waits for this read. A pull from another checkpoint makes earlier reads
+    /// obsolete.
     fn awaiting(&self, to: NodeId, call: u64) -> Option<&Downstream> {
         self.peers.get(&to).filter(|peer| peer.awaits(call))
     }
@@ -458,8 +465,9 @@ impl Downstream {
         self.pull.call == call && self.is_reading
     }
 
-    /// Makes `place` provisional, so that it can pass the withheld record of `change`. Returns `false` if the reply should
-    /// end there instead: a resynchronization is repeated after a skip, so it waits once for a repair.
+    /// Makes `place` provisional, so that it can pass the withheld record of `change`. Returns `false` if the
+    /// reply should end there instead: a resynchronization is repeated after a skip, so it waits once for a
+    /// repair.
     fn skip(&self, cx: &Ctx, place: &mut Place, change: u64) -> bool {
         let epochs = &cx.identity.epochs;
         let resume = match (epochs.resume_position(place), &place.cursor) {

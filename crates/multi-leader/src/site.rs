@@ -28,11 +28,12 @@ pub const MULTI_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0022);
 
 /// A running multi-leader site, which serves reads and writes locally. Clones share the site.
 ///
-/// It runs on the current Tokio runtime. It stops and releases its storage on [`shutdown`](Self::shutdown) or when the
-/// last clone is dropped. The [crate page](crate) shows how to link sites. [`Handle`] adds a readiness check and
-/// streams of the status and of events.
+/// It runs on the current Tokio runtime. It stops and releases its storage on [`shutdown`](Self::shutdown) or
+/// when the last clone is dropped. The [crate page](crate) shows how to link sites. [`Handle`] adds a
+/// readiness check and streams of the status and of events.
 ///
-/// Reads and writes wait only for the local storage, and set no timeout. To limit them, use `tokio::time::timeout`.
+/// Reads and writes wait only for the local storage, and set no timeout. To limit them, use
+/// `tokio::time::timeout`.
 ///
 /// ```
 /// # use quorate_multi_leader::{Config, Conflicts, Site};
@@ -57,14 +58,14 @@ impl Site {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future leaves no node running. A storage read already on a blocking thread finishes, then releases
-    /// the storage.
+    /// Dropping the future leaves no node running. A storage read already on a blocking thread finishes, then
+    /// releases the storage.
     ///
     /// # Errors
     ///
-    /// Fails if the configuration is invalid or does not fit the transport, the protocol ID is in use, or the system's
-    /// random number generator fails. Also fails if the storage cannot be read, has corrupt metadata, or belongs to
-    /// another node, named cluster or conflict policy. Nothing is left running.
+    /// Fails if the configuration is invalid or does not fit the transport, the protocol ID is in use, or the
+    /// system's random number generator fails. Also fails if the storage cannot be read, has corrupt
+    /// metadata, or belongs to another node, named cluster or conflict policy. Nothing is left running.
     pub async fn start(
         transport: Arc<dyn Transport>,
         storage: impl Storage,
@@ -75,8 +76,9 @@ impl Site {
 
     /// Starts a site with a custom protocol ID and an event callback.
     ///
-    /// Distinct protocol IDs let sites share a transport. `observer` runs on the site's task and must not block. It
-    /// receives the versions that lose conflicts. Errors and cancel safety are as for [`start`](Self::start).
+    /// Distinct protocol IDs let sites share a transport. `observer` runs on the site's task and must not
+    /// block. It receives the versions that lose conflicts. Errors and cancel safety are as for
+    /// [`start`](Self::start).
     pub async fn start_observed(
         transport: Arc<dyn Transport>,
         protocol: ProtocolId,
@@ -103,8 +105,8 @@ impl Site {
         Ok(Self(Arc::new(running)))
     }
 
-    /// Sets a key, replacing all its versions at this site. Returns when the write is durable here; replication is
-    /// asynchronous.
+    /// Sets a key, replacing all its versions at this site. Returns when the write is durable here;
+    /// replication is asynchronous.
     ///
     /// # Cancel safety
     ///
@@ -117,8 +119,8 @@ impl Site {
         self.write(key.into(), Some(value.into()), None).await
     }
 
-    /// Sets a key, replacing only the versions in `seen`, which may come from a read at another site. Other versions
-    /// [conflict](super::Conflicts) with this write.
+    /// Sets a key, replacing only the versions in `seen`, which may come from a read at another site. Other
+    /// versions [conflict](super::Conflicts) with this write.
     ///
     /// # Cancel safety
     ///
@@ -137,8 +139,8 @@ impl Site {
         self.write(key.into(), Some(value.into()), seen).await
     }
 
-    /// Deletes the versions of a key that this site holds. Under last-writer-wins, earlier puts that arrive later lose
-    /// to the delete too.
+    /// Deletes the versions of a key that this site holds. Under last-writer-wins, earlier puts that arrive
+    /// later lose to the delete too.
     ///
     /// # Cancel safety
     ///
@@ -172,8 +174,8 @@ impl Site {
     ///
     /// # Errors
     ///
-    /// Fails if the key is too long, the record is corrupt, the conflict function panics, or the site is overloaded or
-    /// stopped.
+    /// Fails if the key is too long, the record is corrupt, the conflict function panics, or the site is
+    /// overloaded or stopped.
     pub async fn read(&self, key: impl Into<Bytes>) -> Result<Seen, Error> {
         match self.ask(Call::Client(Request::Read { key: key.into() })).await? {
             Reply::Read(seen) => Ok(*seen),
@@ -183,9 +185,9 @@ impl Site {
 
     /// Writes a consistent backup of this site to a new file, while the site keeps serving.
     ///
-    /// [`restore`](quorate_storage::backup::restore) loads the file into empty storage for the same node ID. The restored site serves at
-    /// once, with the backup's values until it has caught up. It gets back the later writes and deletes that any other
-    /// site holds, however old the backup is.
+    /// [`restore`](quorate_storage::backup::restore) loads the file into empty storage for the same node ID.
+    /// The restored site serves at once, with the backup's values until it has caught up. It gets back the
+    /// later writes and deletes that any other site holds, however old the backup is.
     ///
     /// # Cancel safety
     ///
@@ -204,11 +206,11 @@ impl Site {
             .await
     }
 
-    /// Allows the next site that is heard as `peer` to be of another cluster. The two clusters then become one, and
-    /// their records merge. This cannot be undone.
+    /// Allows the next site that is heard as `peer` to be of another cluster. The two clusters then become
+    /// one, and their records merge. This cannot be undone.
     ///
-    /// Call it at one end of a link that is [refused](Event::Refused). It returns before the sites meet, and the
-    /// permission ends when this site stops.
+    /// Call it at one end of a link that is [refused](Event::Refused). It returns before the sites meet, and
+    /// the permission ends when this site stops.
     ///
     /// # Cancel safety
     ///
@@ -223,19 +225,20 @@ impl Site {
 
     /// Waits until this site durably holds all that `peer` held at the call, within the filter of their link.
     ///
-    /// That includes what the peer has received from other sites, but not what it lacks itself. Call it before the peer
-    /// is removed, and before this site serves reads after it was added or restored. On an idle link it takes up to
-    /// twice [`Config::idle`].
+    /// That includes what the peer has received from other sites, but not what it lacks itself. Call it
+    /// before the peer is removed, and before this site serves reads after it was added or restored. On an
+    /// idle link it takes up to twice [`Config::idle`].
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future has no effect on replication. The call counts towards [`Config::requests_max`] until it ends.
+    /// Dropping the future has no effect on replication. The call counts towards [`Config::requests_max`]
+    /// until it ends.
     ///
     /// # Errors
     ///
-    /// [`Error::Behind`] after `timeout`, also if only a [corrupt](Event::Damaged) or [oversized](Event::Oversized) key
-    /// is missing. Also fails if `peer` is not in [`Config::links`], or the site is overloaded or
-    /// stopped.
+    /// [`Error::Behind`] after `timeout`, also if only a [corrupt](Event::Damaged) or
+    /// [oversized](Event::Oversized) key is missing. Also fails if `peer` is not in [`Config::links`], or the
+    /// site is overloaded or stopped.
     #[doc(alias("drain", "barrier", "ready"))]
     pub async fn catch_up_with(&self, peer: impl Into<NodeId>, timeout: Duration) -> Result<(), Error> {
         self.0.call(Call::CatchUp(peer.into()), timeout).await.map(drop)
@@ -246,7 +249,8 @@ impl Site {
         self.0.status()
     }
 
-    /// How many of this site and its linked sites can fail, so that each key that its links carry is still served.
+    /// How many of this site and its linked sites can fail, so that each key that its links carry is still
+    /// served.
     ///
     /// It starts at 0, and can be 12 s old. Before a stop, ask [`Replicated::safe_to_stop`].
     pub fn fault_tolerance(&self) -> usize {
@@ -300,11 +304,11 @@ impl Handle for Site {
         self.0.events()
     }
 
-    /// Fails while the site loads or rebuilds its indexes, or its storage has not responded for 5 s, because requests
-    /// wait meanwhile. The result can be 100 ms old.
+    /// Fails while the site loads or rebuilds its indexes, or its storage has not responded for 5 s, because
+    /// requests wait meanwhile. The result can be 100 ms old.
     ///
-    /// A site serves without its peers, so their state has no effect. Nor has a key that cannot be replicated: see
-    /// [`Event::Damaged`] and [`Event::Oversized`]. After a restore, wait for
+    /// A site serves without its peers, so their state has no effect. Nor has a key that cannot be
+    /// replicated: see [`Event::Damaged`] and [`Event::Oversized`]. After a restore, wait for
     /// [`catch_up_with`](Site::catch_up_with) too.
     fn health(&self) -> Result<(), Unhealthy> {
         self.0.health()
@@ -319,12 +323,12 @@ impl Handle for Site {
     }
 }
 
-/// A site may stop once each key that its links carry is on a healthy linked site, with all changes from before the call. Later
-/// writes may stay here until the restart, so move the clients first. Sites that are linked only through this one keep serving,
-/// but do not converge meanwhile.
+/// A site may stop once each key that its links carry is on a healthy linked site, with all changes from
+/// before the call. Later writes may stay here until the restart, so move the clients first. Sites that are
+/// linked only through this one keep serving, but do not converge meanwhile.
 ///
-/// A check costs each peer a sync, and takes up to twice [`Config::idle`] on an idle link. A refusal takes up to 4 s plus twice the
-/// sum of that and [`Config::resend_after`].
+/// A check costs each peer a sync, and takes up to twice [`Config::idle`] on an idle link. A refusal takes up
+/// to 4 s plus twice the sum of that and [`Config::resend_after`].
 impl Replicated for Site {
     async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
         self.0.stop_checks.reserve_stop(self, time).await

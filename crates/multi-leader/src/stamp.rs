@@ -1,10 +1,11 @@
 //! Last-writer-wins with wrong clocks.
 //!
-//! Sites converge because all pick the greatest timestamp, and a write's timestamp exceeds those it replaces. To replace
-//! a timestamp that is far ahead without inheriting its time, a write increments a generation in the top six bits. The
-//! remaining bits hold the real time, up to the year 2109.
+//! Sites converge because all pick the greatest timestamp, and a write's timestamp exceeds those it replaces.
+//! To replace a timestamp that is far ahead without inheriting its time, a write increments a generation in
+//! the top six bits. The remaining bits hold the real time, up to the year 2109.
 //!
-//! If the greatest timestamp of a conflict is not the latest write, the site that sees both rewrites the latest one.
+//! If the greatest timestamp of a conflict is not the latest write, the site that sees both rewrites the
+//! latest one.
 
 use std::time::Duration;
 
@@ -22,8 +23,8 @@ pub(crate) struct Clocks {
 }
 
 impl Clocks {
-    /// Orders versions by when they were written. A timestamp is read on the clock that makes it most recent without
-    /// being in the future. One that is in the future on both clocks comes first.
+    /// Orders versions by when they were written. A timestamp is read on the clock that makes it most recent
+    /// without being in the future. One that is in the future on both clocks comes first.
     pub(crate) fn rank(self, version: &Version) -> (bool, i128) {
         let time = i128::from(time_of(version.stamp).as_u64());
         let limit = i128::from(self.wall.saturating_add(self.tolerance)) << 16;

@@ -22,11 +22,12 @@ pub struct Status {
 /// The replication lag behind a linked site.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Lag {
-    /// Time since this site was last caught up; [`Duration::MAX`] if it has not been since startup. It is measured when
-    /// the status is taken, so it does not show that a recent write has arrived.
+    /// Time since this site was last caught up; [`Duration::MAX`] if it has not been since startup. It is
+    /// measured when the status is taken, so it does not show that a recent write has arrived.
     ///
-    /// An idle link shows up to twice [`Config::idle`](super::Config::idle) plus a round trip. More means that the link is down or too slow,
-    /// or that a [corrupt](super::Event::Damaged) or [oversized](super::Event::Oversized) key cannot cross it.
+    /// An idle link shows up to twice [`Config::idle`](super::Config::idle) plus a round trip. More means
+    /// that the link is down or too slow, or that a [corrupt](super::Event::Damaged) or
+    /// [oversized](super::Event::Oversized) key cannot cross it.
     pub time: Duration,
     /// An upper bound on the missing changes at last contact; `None` before any contact and during a full
     /// resynchronization.

@@ -1,10 +1,10 @@
 //! For custom drivers: the wire format of the multi-leader protocol. Version 1 is stable.
 //!
-//! Integers are little-endian. The header holds the version (1 byte), message kind (1) and request ID (8). The kind's
-//! fields follow. Byte strings and version vectors have a 4-byte length prefix.
+//! Integers are little-endian. The header holds the version (1 byte), message kind (1) and request ID (8).
+//! The kind's fields follow. Byte strings and version vectors have a 4-byte length prefix.
 //!
-//! Decoding rejects truncated input, trailing bytes and invalid fields. Lengths are checked against the input before
-//! allocating.
+//! Decoding rejects truncated input, trailing bytes and invalid fields. Lengths are checked against the input
+//! before allocating.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::StoreId;

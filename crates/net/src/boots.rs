@@ -12,15 +12,16 @@ use crate::throttle::Throttle;
 
 /// Tracks superseded incarnations of each peer, so that a stale process cannot displace its successor.
 ///
-/// Incarnations are ordered by wall-clock start time, then by first connection. An older one is admitted while the
-/// other is disconnected, because a clock may be wrong or the newer one may have been started by mistake.
+/// Incarnations are ordered by wall-clock start time, then by first connection. An older one is admitted
+/// while the other is disconnected, because a clock may be wrong or the newer one may have been started by
+/// mistake.
 pub(crate) struct Boots {
     known: Mutex<BTreeMap<NodeId, Known>>,
     nodes_max: usize,
     arrivals: AtomicU64,
     warnings: Throttle,
-    /// When each node's older process was last rejected, and the connections of the newer one. Those are unknown for
-    /// the local node.
+    /// When each node's older process was last rejected, and the connections of the newer one. Those are
+    /// unknown for the local node.
     clashes: Mutex<BTreeMap<NodeId, Clash>>,
 }
 

@@ -17,13 +17,13 @@ pub use crate::error::BulkError;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct BulkOpen {
-    /// Selects the handler registered with [`register_bulk`](crate::Endpoint::register_bulk). Stream and message
-    /// handlers are separate.
+    /// Selects the handler registered with [`register_bulk`](crate::Endpoint::register_bulk). Stream and
+    /// message handlers are separate.
     pub protocol: ProtocolId,
     /// Identifies an instance of the protocol. The endpoint does not interpret it.
     pub channel: u64,
-    /// Metadata from which the receiver chooses the start offset, such as a snapshot's name, length and checksum. At
-    /// most [`BulkOpen::HEAD_MAX`] bytes.
+    /// Metadata from which the receiver chooses the start offset, such as a snapshot's name, length and
+    /// checksum. At most [`BulkOpen::HEAD_MAX`] bytes.
     pub head: Bytes,
 }
 

@@ -20,7 +20,8 @@ use crate::error::StartError;
 /// | [`bulk_window`](Self::bulk_window) | for fast transfers between regions |
 /// | [`silence_max`](Self::silence_max) | to close a dead connection sooner or later |
 ///
-/// Durations must be above zero and at most one day. Counts and sizes must be at least 1 unless a range is given.
+/// Durations must be above zero and at most one day. Counts and sizes must be at least 1 unless a range is
+/// given.
 ///
 /// ```
 /// use std::time::Duration;
@@ -42,110 +43,117 @@ use crate::error::StartError;
 pub struct EndpointConfig {
     /// Maximum body size in bytes, sent or received: 1 MiB to 1 GiB. Default: 4 MiB.
     ///
-    /// This bounds memory: each connection can hold one partly received body per lane. Large bodies are fragmented and
-    /// do not block higher-priority lanes.
+    /// This bounds memory: each connection can hold one partly received body per lane. Large bodies are
+    /// fragmented and do not block higher-priority lanes.
     ///
-    /// Use the same value on all nodes. A body over a peer's lower limit fails with `TooLarge`, but such a one-way
-    /// message is dropped silently if it was queued before the first connection.
+    /// Use the same value on all nodes. A body over a peer's lower limit fails with `TooLarge`, but such a
+    /// one-way message is dropped silently if it was queued before the first connection.
     #[doc(alias = "max_message_size")]
     pub body_max: usize,
     /// Maximum messages in the send queue of one peer and lane. Default: 4,096.
     pub queue_messages: usize,
-    /// Maximum body bytes in the send queue of one peer and lane, at least [`body_max`](Self::body_max). Default: 16
-    /// MiB.
+    /// Maximum body bytes in the send queue of one peer and lane, at least [`body_max`](Self::body_max).
+    /// Default: 16 MiB.
     ///
-    /// It also bounds the incoming requests that are deferred while a peer has 1 MiB of unread responses. Further
-    /// requests fail with `Overloaded`. Control requests are not deferred; reading stops when 2 MiB of control
-    /// responses are pending.
+    /// It also bounds the incoming requests that are deferred while a peer has 1 MiB of unread responses.
+    /// Further requests fail with `Overloaded`. Control requests are not deferred; reading stops when 2 MiB
+    /// of control responses are pending.
     #[doc(alias = "backpressure")]
     pub queue_bytes: usize,
-    /// Maximum outstanding calls to one peer, 1 to 2²⁰, with the bulk lane counted separately. Further calls fail with
-    /// `Full`. Default: 4,096.
+    /// Maximum outstanding calls to one peer, 1 to 2²⁰, with the bulk lane counted separately. Further calls
+    /// fail with `Full`. Default: 4,096.
     pub calls_out_max: usize,
     /// Maximum concurrent incoming calls per protocol. Further calls fail with `Overloaded`. Default: 2,048.
     pub calls_in_max: usize,
-    /// Per-protocol overrides, each 1 to [`calls_in_max`](Self::calls_in_max). Use them to bound the memory of
-    /// expensive calls. Default: none.
+    /// Per-protocol overrides, each 1 to [`calls_in_max`](Self::calls_in_max). Use them to bound the memory
+    /// of expensive calls. Default: none.
     pub calls_in_of: BTreeMap<ProtocolId, usize>,
-    /// Maximum concurrent incoming calls from one peer, across protocols. Further calls fail with `Overloaded`.
-    /// Default: 512.
+    /// Maximum concurrent incoming calls from one peer, across protocols. Further calls fail with
+    /// `Overloaded`. Default: 512.
     ///
     /// Control calls have a separate allowance of the same size. With the defaults, one peer can use half of
-    /// [`calls_in_max`](Self::calls_in_max). Several peers can exhaust it, so give critical calls their own protocol.
+    /// [`calls_in_max`](Self::calls_in_max). Several peers can exhaust it, so give critical calls their own
+    /// protocol.
     ///
-    /// A call stops counting once its response is queued, and responses to slow readers are not dropped. A slow peer
-    /// can therefore hold 3 × this limit × the largest response in memory. For large responses, lower the limit or use
-    /// bulk streams.
+    /// A call stops counting once its response is queued, and responses to slow readers are not dropped. A
+    /// slow peer can therefore hold 3 × this limit × the largest response in memory. For large responses,
+    /// lower the limit or use bulk streams.
     pub peer_calls_max: usize,
-    /// Maximum request body bytes in one peer's concurrent calls, with control calls counted separately. A larger
-    /// request is accepted if it is alone. Further calls fail with `Overloaded`. Default: 64 MiB.
+    /// Maximum request body bytes in one peer's concurrent calls, with control calls counted separately. A
+    /// larger request is accepted if it is alone. Further calls fail with `Overloaded`. Default: 64 MiB.
     pub peer_bytes_max: usize,
-    /// Maximum handlers per connection that are still running after cancellation. At the limit, new calls and streams
-    /// fail with `Overloaded`, so retries cannot pile up blocked handlers. Default: 1,024.
+    /// Maximum handlers per connection that are still running after cancellation. At the limit, new calls and
+    /// streams fail with `Overloaded`, so retries cannot pile up blocked handlers. Default: 1,024.
     pub orphans_max: usize,
     /// Flow-control window of a bulk stream in bytes: 64 KiB to 1 GiB. Default: 1 MiB, or 10 ms at 100 MB/s.
     ///
-    /// For distant peers, use the bandwidth-delay product. A slow receiver uses up to three times this much memory per
-    /// stream.
+    /// For distant peers, use the bandwidth-delay product. A slow receiver uses up to three times this much
+    /// memory per stream.
     pub bulk_window: usize,
     /// Send buffer of a [`BulkSink`](crate::BulkSink) in bytes. Default: 1 MiB.
     pub bulk_buffer: usize,
-    /// Maximum concurrent bulk streams per peer and direction. Further streams fail with `Full` at the sender or
-    /// `Overloaded` at the receiver. Default: 16.
+    /// Maximum concurrent bulk streams per peer and direction. Further streams fail with `Full` at the sender
+    /// or `Overloaded` at the receiver. Default: 16.
     pub bulk_streams_max: usize,
-    /// Idle timeout of a bulk stream. It must cover the receiver's time to store the last data and respond. Default: 60
-    /// s.
+    /// Idle timeout of a bulk stream. It must cover the receiver's time to store the last data and respond.
+    /// Default: 60 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub bulk_idle_max: Duration,
-    /// Maximum accepted connections. Each peer uses up to two, and a replacement shares its predecessor's slot. Further
-    /// handshakes fail with [`Refusal::Full`](quorate_transport::Refusal::Full). Default: 1,024.
+    /// Maximum accepted connections. Each peer uses up to two, and a replacement shares its predecessor's
+    /// slot. Further handshakes fail with [`Refusal::Full`](quorate_transport::Refusal::Full). Default:
+    /// 1,024.
     ///
-    /// Clients cannot lock the cluster's nodes out. A peer whose address this node has is admitted above the limit. Other
-    /// nodes with a listener, which may be joining, can exceed it by an eighth.
+    /// Clients cannot lock the cluster's nodes out. A peer whose address this node has is admitted above the
+    /// limit. Other nodes with a listener, which may be joining, can exceed it by an eighth.
     ///
-    /// On Unix, clients are also refused [near the open file limit](crate::manual::operations#file-descriptors), so that
-    /// the process's files and peers have descriptors.
+    /// On Unix, clients are also refused
+    /// [near the open file limit](crate::manual::operations#file-descriptors), so that the process's files
+    /// and peers have descriptors.
     pub connections_max: usize,
     /// Maximum incoming handshakes in progress. Default: 64.
     ///
-    /// At the limit, new connections wait until a handshake ends or [stalls](crate::manual::operations#bursts-of-connections).
+    /// At the limit, new connections wait until a handshake ends or
+    /// [stalls](crate::manual::operations#bursts-of-connections).
     ///
     /// At most 8 of them use the descriptors that are reserved below the open file limit.
     pub handshakes_max: usize,
-    /// Timeout for connecting, and again for the handshake. Allow several round trips to the farthest peer. Default: 3
-    /// s.
+    /// Timeout for connecting, and again for the handshake. Allow several round trips to the farthest peer.
+    /// Default: 3 s.
     #[doc(alias = "connect_timeout")]
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub handshake_timeout: Duration,
     /// Initial reconnect backoff, before jitter. Default: 50 ms.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub backoff_min: Duration,
-    /// Maximum reconnect backoff, at least [`backoff_min`](Self::backoff_min). A returning peer may wait this long
-    /// unless it connects first. Default: 2 s.
+    /// Maximum reconnect backoff, at least [`backoff_min`](Self::backoff_min). A returning peer may wait this
+    /// long unless it connects first. Default: 2 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub backoff_max: Duration,
-    /// Retry delay after a rejected handshake, before jitter. It also applies when the peer is at its connection limit.
-    /// Default: 10 s.
+    /// Retry delay after a rejected handshake, before jitter. It also applies when the peer is at its
+    /// connection limit. Default: 10 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub refused_retry: Duration,
     /// Idle time before a keepalive ping. Default: 2 s.
     #[doc(alias = "keepalive")]
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub ping_interval: Duration,
-    /// Keepalive timeout: a connection without peer activity for this long is closed, and its calls fail. Default: 6 s.
+    /// Keepalive timeout: a connection without peer activity for this long is closed, and its calls fail.
+    /// Default: 6 s.
     ///
-    /// It must be at least twice [`ping_interval`](Self::ping_interval). It must also exceed each peer's ping interval,
-    /// because only the dialling side sends keepalives. Received data and progress of a blocked write both count as
-    /// activity. A peer that sends but reads no responses for four times this long is also disconnected.
+    /// It must be at least twice [`ping_interval`](Self::ping_interval). It must also exceed each peer's ping
+    /// interval, because only the dialling side sends keepalives. Received data and progress of a blocked
+    /// write both count as activity. A peer that sends but reads no responses for four times this long is
+    /// also disconnected.
     #[doc(alias = "idle_timeout")]
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub silence_max: Duration,
-    /// Maximum age of an [authenticated](crate::Stream::proven) connection. Renewal checks the certificates again.
-    /// Default: 1 hour.
+    /// Maximum age of an [authenticated](crate::Stream::proven) connection. Renewal checks the certificates
+    /// again. Default: 1 hour.
     ///
-    /// Each connection is renewed at a random age between half and all of this value. The new connection opens before
-    /// the old one drains, which preserves one-way messages and their order. Calls that outlast
-    /// [`connection_age_grace`](Self::connection_age_grace) fail with `Indeterminate`, and bulk streams with `Lost`.
+    /// Each connection is renewed at a random age between half and all of this value. The new connection
+    /// opens before the old one drains, which preserves one-way messages and their order. Calls that outlast
+    /// [`connection_age_grace`](Self::connection_age_grace) fail with `Indeterminate`, and bulk streams with
+    /// `Lost`.
     ///
     /// It must be at least four times the grace period. Use the same value on all nodes.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
@@ -160,8 +168,8 @@ pub struct EndpointConfig {
     /// The accepting side closes a connection that outlives the maximum age by four grace periods.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub connection_age_grace: Duration,
-    /// Time limit for [`shutdown`](crate::Endpoint::shutdown). Individual connections get a fraction of it to close.
-    /// Default: 2 s.
+    /// Time limit for [`shutdown`](crate::Endpoint::shutdown). Individual connections get a fraction of it to
+    /// close. Default: 2 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub shutdown_max: Duration,
     /// Seed for jitter, for reproducible tests. The default, `None`, uses operating system randomness.

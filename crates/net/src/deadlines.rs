@@ -8,12 +8,12 @@ use tokio::time::Instant;
 
 /// All deadlines of a connection, behind one timer.
 ///
-/// Most calls end long before their deadlines, so beyond a horizon only the earliest deadline is tracked. When it is
-/// reached, the horizon advances by [`AHEAD`] and the calls in progress are scanned.
+/// Most calls end long before their deadlines, so beyond a horizon only the earliest deadline is tracked.
+/// When it is reached, the horizon advances by [`AHEAD`] and the calls in progress are scanned.
 ///
-/// Deadlines up to the horizon are kept in order. Entries of finished calls are swept once they outnumber the live
-/// ones, and only after as many insertions as the last sweep left. So insertion takes amortised constant time for any
-/// peer behaviour, and memory is bounded by about twice the calls in progress.
+/// Deadlines up to the horizon are kept in order. Entries of finished calls are swept once they outnumber the
+/// live ones, and only after as many insertions as the last sweep left. So insertion takes amortised constant
+/// time for any peer behaviour, and memory is bounded by about twice the calls in progress.
 #[derive(Default)]
 pub(crate) struct Deadlines {
     entries: BinaryHeap<Reverse<(Instant, u32)>>,
@@ -25,8 +25,8 @@ pub(crate) struct Deadlines {
 }
 
 impl Deadlines {
-    /// Adds the deadline of call `id`. `is_live` checks earlier entries; an ID alone is not enough, because IDs are
-    /// reused.
+    /// Adds the deadline of call `id`. `is_live` checks earlier entries; an ID alone is not enough, because
+    /// IDs are reused.
     pub(crate) fn add(&mut self, at: Instant, id: u32, live: usize, is_live: impl Fn(Instant, u32) -> bool) {
         if self.horizon.is_none_or(|horizon| at > horizon) {
             return self.note_beyond(at);
@@ -38,12 +38,14 @@ impl Deadlines {
         self.entries.push(Reverse((at, id)));
     }
 
-    /// The next time to check. It may belong to a finished call, but is never later than the first live deadline.
+    /// The next time to check. It may belong to a finished call, but is never later than the first live
+    /// deadline.
     pub(crate) fn earliest(&self) -> Option<Instant> {
         self.entries.peek().map(|Reverse((at, _))| *at).or(self.beyond)
     }
 
-    /// Advances the horizon if it is due. Call this before taking expired deadlines. `live` yields all live deadlines.
+    /// Advances the horizon if it is due. Call this before taking expired deadlines. `live` yields all live
+    /// deadlines.
     pub(crate) fn look_ahead(&mut self, now: Instant, live: impl Iterator<Item = (Instant, u32)>) {
         if self.beyond.take_if(|beyond| *beyond <= now).is_none() {
             return;

@@ -1,4 +1,5 @@
-//! A DNS resolver with SRV and TTL support. It is the only user of hickory: `quorate-discovery` queries through it.
+//! A DNS resolver with SRV and TTL support. It is the only user of hickory: `quorate-discovery` queries
+//! through it.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -28,12 +29,12 @@ use crate::names::{Answer, Resolve, Target};
 /// It accepts two address forms:
 ///
 /// - `host:port` resolves A and AAAA records and interleaves the two families.
-/// - A name without a port, such as `_service._proto.name` or `db.service.consul`, resolves SRV records (RFC 2782).
-///   Up to 32 targets are followed. Targets without an address and the target `.` are skipped; if none remains,
-///   resolution fails.
+/// - A name without a port, such as `_service._proto.name` or `db.service.consul`, resolves SRV records (RFC
+///   2782). Up to 32 targets are followed. Targets without an address and the target `.` are skipped; if none
+///   remains, resolution fails.
 ///
-/// Answers are cached for their TTL, up to 60 s. Queries use the system's timeout and retries, by default 5 s and
-/// two. A resolution ends after 20 s, or 400 ms after its first address if other queries are unanswered.
+/// Answers are cached for their TTL, up to 60 s. Queries use the system's timeout and retries, by default 5 s
+/// and two. A resolution ends after 20 s, or 400 ms after its first address if other queries are unanswered.
 ///
 /// ```no_run
 /// use quorate_net::resolve::{DnsResolver, Names};
@@ -98,8 +99,8 @@ impl DnsResolver {
         Ok(Self::new(&config, cached(options)))
     }
 
-    /// Creates a resolver that queries `servers` over UDP, with TCP for large answers. It uses no search domains or
-    /// hosts file.
+    /// Creates a resolver that queries `servers` over UDP, with TCP for large answers. It uses no search
+    /// domains or hosts file.
     pub fn with_servers(servers: &[SocketAddr]) -> Self {
         let mut group = NameServerConfigGroup::new();
         for server in servers {
@@ -127,7 +128,8 @@ impl DnsResolver {
         Ok((found.iter().collect(), remaining(found.as_lookup())))
     }
 
-    /// Returns the addresses found by `until`. The families are queried separately because some servers ignore one.
+    /// Returns the addresses found by `until`. The families are queried separately because some servers
+    /// ignore one.
     async fn addresses(self, host: Name, until: Instant) -> Records<IpAddr> {
         let mut queries = JoinSet::new();
         for is_ipv6 in [true, false] {
@@ -195,8 +197,8 @@ impl DnsResolver {
         name(text).is_ok()
     }
 
-    /// If a query failed because the server said that there are no such records, how long that answer stays valid. It
-    /// is zero without an SOA record (RFC 2308, section 5).
+    /// If a query failed because the server said that there are no such records, how long that answer stays
+    /// valid. It is zero without an SOA record (RFC 2308, section 5).
     pub fn negative_ttl(error: &io::Error) -> Option<Duration> {
         match kind_of(error)? {
             // NS records without an SOA record are a referral (section 2.2).
@@ -231,8 +233,8 @@ async fn bounded<T>(query: impl Future<Output = Result<T, ResolveError>>) -> io:
     timeout(ANSWER_MAX, query).await.map_err(|_| timed_out())?.map_err(io::Error::other)
 }
 
-/// Collects results until [`STRAGGLERS_MAX`] after the first one, or fails if there are none. Dropping the future
-/// cancels the queries.
+/// Collects results until [`STRAGGLERS_MAX`] after the first one, or fails if there are none. Dropping the
+/// future cancels the queries.
 async fn gathered<T: 'static>(
     mut queries: JoinSet<io::Result<(T, Duration)>>,
     mut until: Instant,
@@ -320,7 +322,8 @@ fn remaining(lookup: &Lookup) -> Duration {
     lookup.valid_until().saturating_duration_since(std::time::Instant::now())
 }
 
-/// Interleaves the families, IPv6 first (RFC 8305, section 4), so that a broken family costs only one attempt.
+/// Interleaves the families, IPv6 first (RFC 8305, section 4), so that a broken family costs only one
+/// attempt.
 fn interleaved(addresses: impl Iterator<Item = IpAddr>) -> Vec<IpAddr> {
     let mut seen = BTreeSet::new();
     let (ipv6, ipv4): (Vec<_>, Vec<_>) =

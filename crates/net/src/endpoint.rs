@@ -52,35 +52,37 @@ use crate::tcp::Tcp;
 ///
 /// # Connections
 ///
-/// The endpoint dials one connection per peer for the control and normal lanes, and a second on demand for bulk.
-/// Responses return on the request's connection. The peer list is not an allowlist for incoming connections.
+/// The endpoint dials one connection per peer for the control and normal lanes, and a second on demand for
+/// bulk. Responses return on the request's connection. The peer list is not an allowlist for incoming
+/// connections.
 ///
-/// Add a peer with [`set_peer`](Self::set_peer) or [`set_peer_address`](Transport::set_peer_address). If only its
-/// address is known, use [`dial`](Transport::dial).
+/// Add a peer with [`set_peer`](Self::set_peer) or [`set_peer_address`](Transport::set_peer_address). If only
+/// its address is known, use [`dial`](Transport::dial).
 ///
 /// # Reverse connections
 ///
-/// A node that is connected to this one can be sent messages, calls and streams without an address: on the first send,
-/// it is asked to open another connection for them. This reaches clients without a listener and nodes behind NAT. Such
-/// a node is forgotten when it disconnects, so [`connections_max`](crate::EndpointConfig::connections_max) bounds their
-/// number.
+/// A node that is connected to this one can be sent messages, calls and streams without an address: on the
+/// first send, it is asked to open another connection for them. This reaches clients without a listener and
+/// nodes behind NAT. Such a node is forgotten when it disconnects, so
+/// [`connections_max`](crate::EndpointConfig::connections_max) bounds their number.
 ///
-/// A reverse connection is also used when a peer's address fails or takes over 500 ms, as after a move, unless the
-/// address came from `set_peer` or [`Builder::peer`]. Nodes of release 0.1.0 do not open reverse connections.
+/// A reverse connection is also used when a peer's address fails or takes over 500 ms, as after a move,
+/// unless the address came from `set_peer` or [`Builder::peer`]. Nodes of release 0.1.0 do not open reverse
+/// connections.
 ///
 /// # Unreachable peers
 ///
-/// - Messages are queued during a connection attempt. If it fails, they are dropped, and sends fail with `Disconnected`
-///   until the next attempt. [`events`](Transport::events) reports when the peer is up.
-/// - When an established connection is lost, queued messages wait for the next one. If the peer has restarted, they are
-///   dropped and queued calls fail with `NotSent(PeerRestarted)`.
+/// - Messages are queued during a connection attempt. If it fails, they are dropped, and sends fail with
+///   `Disconnected` until the next attempt. [`events`](Transport::events) reports when the peer is up.
+/// - When an established connection is lost, queued messages wait for the next one. If the peer has
+///   restarted, they are dropped and queued calls fail with `NotSent(PeerRestarted)`.
 /// - From the third consecutive connection that lasts under a second, each counts as a failed attempt.
 ///
 /// # Shutdown
 ///
-/// Dropping the endpoint aborts its connections and tasks; [`shutdown`](Self::shutdown) closes them gracefully. Both
-/// release the handlers. A handler that holds an `Arc` of its endpoint prevents the drop, so use a `Weak` or call
-/// `shutdown`.
+/// Dropping the endpoint aborts its connections and tasks; [`shutdown`](Self::shutdown) closes them
+/// gracefully. Both release the handlers. A handler that holds an `Arc` of its endpoint prevents the drop, so
+/// use a `Weak` or call `shutdown`.
 #[doc(alias = "RPC", alias = "server", alias = "client")]
 pub struct Endpoint {
     shared: Arc<Shared>,
@@ -99,10 +101,11 @@ impl Endpoint {
         Builder::new(cluster, node)
     }
 
-    /// Starts an endpoint that only dials, over plain TCP and with a random node ID. It suits the client of a service.
-    /// [`Builder::start_client`] takes other settings.
+    /// Starts an endpoint that only dials, over plain TCP and with a random node ID. It suits the client of a
+    /// service. [`Builder::start_client`] takes other settings.
     ///
-    /// Unless you trust the whole network, use `client_tls` (feature `tls`), which authenticates servers and encrypts.
+    /// Unless you trust the whole network, use `client_tls` (feature `tls`), which authenticates servers and
+    /// encrypts.
     ///
     /// # Errors
     ///
@@ -111,8 +114,8 @@ impl Endpoint {
         Builder::anonymous(cluster)?.start_client(Names::new(Tcp, SystemResolver))
     }
 
-    /// Like [`client`](Self::client), with TLS and a [shared secret](crate::tls::Tls::with_secret). A client's
-    /// certificate works too. A node's names one ID, so it needs [`Builder::start_client`].
+    /// Like [`client`](Self::client), with TLS and a [shared secret](crate::tls::Tls::with_secret). A
+    /// client's certificate works too. A node's names one ID, so it needs [`Builder::start_client`].
     ///
     /// # Errors
     ///
@@ -129,7 +132,8 @@ impl Endpoint {
         &self.address
     }
 
-    /// Shuts down gracefully: [`drain`](Self::drain) with a limit of [`shutdown_max`](crate::EndpointConfig::shutdown_max).
+    /// Shuts down gracefully: [`drain`](Self::drain) with a limit of
+    /// [`shutdown_max`](crate::EndpointConfig::shutdown_max).
     ///
     /// # Cancel safety
     ///
@@ -140,16 +144,17 @@ impl Endpoint {
 
     /// Shuts down gracefully, aborting whatever remains after `by`.
     ///
-    /// The endpoint stops accepting new work and notifies connected peers. Their later calls fail with `NotSent`, and
-    /// calls that race with the notice get [`Rejected`](quorate_transport::StatusCode::Rejected). Messages queued for
-    /// connected peers are sent. Calls and streams in flight may finish.
+    /// The endpoint stops accepting new work and notifies connected peers. Their later calls fail with
+    /// `NotSent`, and calls that race with the notice get
+    /// [`Rejected`](quorate_transport::StatusCode::Rejected). Messages queued for connected peers are sent.
+    /// Calls and streams in flight may finish.
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, draining continues without a time limit until the endpoint is dropped. Call deadlines
-    /// still apply. `drain` can be called again; among concurrent calls, the earliest limit applies.
-    /// [`Handle::stopped`](crate::Handle::stopped) returns once the work in flight has ended, and at most `by` after the
-    /// future was dropped.
+    /// If the future is dropped, draining continues without a time limit until the endpoint is dropped. Call
+    /// deadlines still apply. `drain` can be called again; among concurrent calls, the earliest limit
+    /// applies. [`Handle::stopped`](crate::Handle::stopped) returns once the work in flight has ended, and at
+    /// most `by` after the future was dropped.
     #[doc(alias = "graceful shutdown")]
     pub async fn drain(&self, by: Duration) {
         let _guard = handle::CancelGuard { endpoint: self, by };
@@ -279,8 +284,8 @@ impl Transport for Endpoint {
         self.shared.adopted
     }
 
-    /// The address from [`Builder::advertise`], or else the listening address. `None` without a listener, and for a
-    /// wildcard such as `0.0.0.0`.
+    /// The address from [`Builder::advertise`], or else the listening address. `None` without a listener, and
+    /// for a wildcard such as `0.0.0.0`.
     fn advertised_address(&self) -> Option<String> {
         self.advertised.clone()
     }
@@ -290,8 +295,8 @@ impl Transport for Endpoint {
         self.locate(peer, Location { address: Some(address.to_owned()), ..Location::default() })
     }
 
-    /// A superseded process is noticed at each of its handshakes. Its ID is listed while the newer process is connected,
-    /// for up to twice [`refused_retry`](crate::EndpointConfig::refused_retry) after the last one.
+    /// A superseded process is noticed at each of its handshakes. Its ID is listed while the newer process is
+    /// connected, for up to twice [`refused_retry`](crate::EndpointConfig::refused_retry) after the last one.
     fn duplicate_nodes(&self) -> Vec<NodeId> {
         self.shared.boots.duplicates(2 * self.shared.config.refused_retry)
     }
@@ -317,8 +322,8 @@ impl Transport for Endpoint {
         self.remove_peer(peer);
     }
 
-    /// It has no effect on a peer from [`set_peer`](Endpoint::set_peer) or [`Builder::peer`]. Up to 4,096 suspended
-    /// peers keep their address.
+    /// It has no effect on a peer from [`set_peer`](Endpoint::set_peer) or [`Builder::peer`]. Up to 4,096
+    /// suspended peers keep their address.
     fn suspend_peer(&self, peer: NodeId) -> bool {
         self.suspend(peer);
         true
@@ -331,13 +336,13 @@ impl Transport for Endpoint {
         resolved.map_err(|error| AddressError::unreachable(seed, error))
     }
 
-    /// Connects to any node of the cluster at `address`, and returns once it is up. Over TLS or QUIC, the node needs a
-    /// certificate for the ID that it claims.
+    /// Connects to any node of the cluster at `address`, and returns once it is up. Over TLS or QUIC, the
+    /// node needs a certificate for the ID that it claims.
     ///
-    /// A known peer keeps its address, and a working connection to it is not disturbed, unless the peer is suspended and
-    /// another process answers. The call takes at most four
-    /// times [`handshake_timeout`](crate::EndpointConfig::handshake_timeout), or six if a name leads to this node and its
-    /// other addresses are tried. If it is cancelled, the peer may have been added.
+    /// A known peer keeps its address, and a working connection to it is not disturbed, unless the peer is
+    /// suspended and another process answers. The call takes at most four times
+    /// [`handshake_timeout`](crate::EndpointConfig::handshake_timeout), or six if a name leads to this node
+    /// and its other addresses are tried. If it is cancelled, the peer may have been added.
     async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
         self.dial_seed(address).await
     }

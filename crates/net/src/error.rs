@@ -71,7 +71,8 @@ pub enum BulkError {
     /// The stream was not offered to the peer.
     ///
     /// [`Reason::Full`] means that too many streams are open. [`Reason::Disconnected`] means that the peer is
-    /// unreachable, or that the offer was still queued after [`bulk_idle_max`](crate::EndpointConfig::bulk_idle_max).
+    /// unreachable, or that the offer was still queued after
+    /// [`bulk_idle_max`](crate::EndpointConfig::bulk_idle_max).
     #[error("bulk stream not opened: {0}")]
     NotSent(Reason),
     /// The metadata exceeds [`BulkOpen::HEAD_MAX`](crate::bulk::BulkOpen::HEAD_MAX). Nothing was sent.
@@ -84,8 +85,8 @@ pub enum BulkError {
     },
     /// The connection closed. Reopen the stream to resume it.
     ///
-    /// This also happens when an [authenticated](crate::Stream::proven) connection is renewed and the stream outlasts
-    /// [`connection_age_grace`](crate::EndpointConfig::connection_age_grace).
+    /// This also happens when an [authenticated](crate::Stream::proven) connection is renewed and the stream
+    /// outlasts [`connection_age_grace`](crate::EndpointConfig::connection_age_grace).
     #[error("bulk stream interrupted, outcome unknown: {0}; reopen it to resume")]
     Lost(Reason),
     /// The receiver rejected the stream or failed while handling it.

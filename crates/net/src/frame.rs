@@ -1,7 +1,7 @@
 //! Framing: a checksummed 32-byte header and a body. See the [wire format](crate::manual::format).
 //!
-//! The per-frame path is force-inlined. Moving a header that was just written field by field causes a store-forwarding
-//! stall.
+//! The per-frame path is force-inlined. Moving a header that was just written field by field causes a
+//! store-forwarding stall.
 
 mod assembler;
 mod class;

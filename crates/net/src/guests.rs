@@ -1,7 +1,8 @@
 //! Guests: the nodes that are connected to this one and can be invited to open a reverse connection.
 //!
-//! Requests flow from a connection's dialler to its acceptor. To reach a guest without an address, this node sends an
-//! invitation on the guest's connection. The guest dials again, and the two swap roles after the handshake.
+//! Requests flow from a connection's dialler to its acceptor. To reach a guest without an address, this node
+//! sends an invitation on the guest's connection. The guest dials again, and the two swap roles after the
+//! handshake.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +30,8 @@ struct Guest {
 }
 
 impl Guests {
-    /// Counts a main connection of the node. Returns the flag that hides the node, for that connection to clear.
+    /// Counts a main connection of the node. Returns the flag that hides the node, for that connection to
+    /// clear.
     pub(crate) fn arrive(&mut self, node: NodeId) -> Arc<AtomicBool> {
         let guest = self.0.entry(node).or_default();
         guest.visits += 1;

@@ -265,7 +265,8 @@ pub(crate) async fn within<T, E: From<io::Error>>(
     })?
 }
 
-/// Exchanges hellos as the dialler and returns the acceptor's. After an inquiry, [`dial`] can follow on the stream.
+/// Exchanges hellos as the dialler and returns the acceptor's. After an inquiry, [`dial`] can follow on the
+/// stream.
 pub(crate) async fn identify(
     stream: &mut Stream,
     reader: &mut FrameReader,

@@ -30,8 +30,8 @@ use crate::shared::Visit;
 use crate::stream::Stream;
 use crate::telemetry::{self, Direction, Traffic};
 
-/// One task reads, writes and runs the handlers that are immediately ready or need no task. Each other handler gets its
-/// own task, which ends with the connection.
+/// One task reads, writes and runs the handlers that are immediately ready or need no task. Each other
+/// handler gets its own task, which ends with the connection.
 pub(crate) struct Inbound {
     stream: Stream,
     reader: FrameReader,
@@ -191,8 +191,8 @@ impl Inbound {
         self
     }
 
-    /// Serves the connection until it ends. When `closing` turns true, it sends a goaway, rejects new requests and ends
-    /// once those in progress are answered.
+    /// Serves the connection until it ends. When `closing` turns true, it sends a goaway, rejects new
+    /// requests and ends once those in progress are answered.
     pub(crate) async fn run(mut self, mut closing: watch::Receiver<bool>) {
         if let Some(visit) = &self.visit {
             visit.serve(self.events.clone());
@@ -254,8 +254,8 @@ impl Inbound {
         self.outbox.push_urgent(Header::new(Kind::Goaway), &Body::new());
     }
 
-    /// Whether the drain is complete: all requests are answered, and a peer that may have more in flight has had time
-    /// to close.
+    /// Whether the drain is complete: all requests are answered, and a peer that may have more in flight has
+    /// had time to close.
     fn is_over(&mut self) -> bool {
         let is_busy = !(self.postponed.is_empty() && self.calls.is_empty() && self.streams.is_empty());
         if !self.is_leaving || is_busy || !self.outbox.is_done() {
@@ -266,8 +266,8 @@ impl Inbound {
         !self.has_received || since.elapsed() >= self.linger()
     }
 
-    /// How long an active peer may go without reading. On a paced connection, a slow link can look like that for a
-    /// while.
+    /// How long an active peer may go without reading. On a paced connection, a slow link can look like that
+    /// for a while.
     fn stuck_max(&self) -> std::time::Duration {
         4 * self.config.silence_max
     }
@@ -314,7 +314,8 @@ impl Inbound {
             // The responses of all woken calls then share one write.
             let has_polled = self.poll_calls(cx);
             match self.poll_stream(cx) {
-                // Polling a call counts as a read, so that one that keeps waking itself cannot hold the thread.
+                // Polling a call counts as a read, so that one that keeps waking itself cannot hold the
+                // thread.
                 Ok(has_read) if has_read || has_polled => step.reads += 1,
                 Ok(_) => break,
                 Err(ending) => return Poll::Ready(Err(ending)),

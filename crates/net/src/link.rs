@@ -163,8 +163,8 @@ impl Link {
         Ok(())
     }
 
-    /// Yields so that other tasks can queue more. Only the same Tokio worker resumes a task that has yielded, and it may
-    /// be blocked, so a control message wakes the task too.
+    /// Yields so that other tasks can queue more. Only the same Tokio worker resumes a task that has yielded,
+    /// and it may be blocked, so a control message wakes the task too.
     pub(crate) async fn gather(&self) {
         let task = std::future::poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
         self.lock().gathering = Some(task);

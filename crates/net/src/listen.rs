@@ -147,14 +147,15 @@ impl Listener {
         self.arrivals.insert(task, &mut self.rng);
     }
 
-    /// Serves an established connection. It replaces the previous one and those of earlier incarnations, and starts
-    /// only when they have ended, because an aborted task can still deliver until its next `.await`. A renewal lets its
-    /// predecessor finish.
+    /// Serves an established connection. It replaces the previous one and those of earlier incarnations, and
+    /// starts only when they have ended, because an aborted task can still deliver until its next `.await`. A
+    /// renewal lets its predecessor finish.
     fn admit(&mut self, arrived: Arrived) {
         let Arrived { stream, reader, theirs, access, place, visit, arrival, order } = arrived;
         let node = theirs.identity.node;
         let boot = theirs.identity.boot;
-        // Handshake tasks finish in any order, and an abandoned attempt's hello can arrive after the next one's.
+        // Handshake tasks finish in any order, and an abandoned attempt's hello can arrive after the next
+        // one's.
         if self.newest.get(&(node, theirs.class)).is_some_and(|it| it.is_newer_than(&theirs, order)) {
             tracing::debug!(peer = %theirs.identity, "closed incoming connection: peer has opened a newer one");
             return;
@@ -172,8 +173,8 @@ impl Listener {
                     let continues = theirs.continues && served.boot == boot;
                     let mut living = served.tasks.iter().filter(|task| !task.is_finished());
                     if continues {
-                        // The first task is being served. A later one was never used: the peer dialled again, so it did
-                        // not learn that the handshake had succeeded.
+                        // The first task is being served. A later one was never used: the peer dialled again,
+                        // so it did not learn that the handshake had succeeded.
                         tasks.extend(living.next().cloned());
                     }
                     living.for_each(AbortHandle::abort);

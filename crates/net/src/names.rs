@@ -26,7 +26,8 @@ use crate::waiter;
 
 /// A [`Connector`] wrapper that adds DNS resolution and address failover (Happy Eyeballs).
 ///
-/// Make it the outermost connector, around TLS. Numeric addresses such as `10.0.0.7:7000` bypass the resolver.
+/// Make it the outermost connector, around TLS. Numeric addresses such as `10.0.0.7:7000` bypass the
+/// resolver.
 ///
 /// ```
 /// use quorate_net::resolve::{Names, SystemResolver};
@@ -38,20 +39,20 @@ use crate::waiter;
 /// # Resolution
 ///
 /// The name is resolved on each connection attempt. If the resolver fails or exceeds
-/// [`resolve_max`](Self::resolve_max), the last good answer is used regardless of age. A late answer serves the next
-/// attempt, so a slow resolver delays the first connection but does not prevent it.
+/// [`resolve_max`](Self::resolve_max), the last good answer is used regardless of age. A late answer serves
+/// the next attempt, so a slow resolver delays the first connection but does not prevent it.
 ///
 /// # Address order
 ///
-/// Targets are ordered by priority, then randomly by weight (RFC 2782). Up to eight addresses are tried concurrently,
-/// started 250 ms apart (RFC 8305, section 5). An address that does not complete the endpoint's handshake moves to the
-/// back for the next attempt.
+/// Targets are ordered by priority, then randomly by weight (RFC 2782). Up to eight addresses are tried
+/// concurrently, started 250 ms apart (RFC 8305, section 5). An address that does not complete the endpoint's
+/// handshake moves to the back for the next attempt.
 ///
 /// # Address changes
 ///
-/// After a failed attempt, the name is resolved again at its TTL, clamped to 1–60 s (5 s if unknown). A new address
-/// resets the reconnect backoff. Addresses that failed in the last five minutes do not count as new, so rotating
-/// answers do not defeat the backoff.
+/// After a failed attempt, the name is resolved again at its TTL, clamped to 1–60 s (5 s if unknown). A new
+/// address resets the reconnect backoff. Addresses that failed in the last five minutes do not count as new,
+/// so rotating answers do not defeat the backoff.
 #[doc(alias = "DNS", alias = "happy eyeballs")]
 pub struct Names<C> {
     inner: Arc<C>,
@@ -115,8 +116,8 @@ impl<C: Connector> Names<C> {
     /// Sets how long a connection attempt waits for the resolver.
     ///
     /// By default it waits 1 s if there is an earlier answer to fall back on, and otherwise until
-    /// [`handshake_timeout`](crate::EndpointConfig::handshake_timeout) ends the attempt. In either case the query
-    /// continues for up to 30 s, and later attempts use its answer.
+    /// [`handshake_timeout`](crate::EndpointConfig::handshake_timeout) ends the attempt. In either case the
+    /// query continues for up to 30 s, and later attempts use its answer.
     #[must_use]
     pub fn resolve_max(mut self, limit: Duration) -> Self {
         self.resolve_max = Some(limit);

@@ -65,8 +65,8 @@ impl Route {
                         // A flapping connection must not keep queued calls waiting forever.
                         link.failed(why);
                     }
-                    // Incoming connections do not end this backoff. Otherwise two flapping nodes would wake each other
-                    // in a tight loop.
+                    // Incoming connections do not end this backoff. Otherwise two flapping nodes would wake
+                    // each other in a tight loop.
                     (backoff.next_pause(), WakeReason::Address)
                 }
                 Err(error) => (self.note_failure(error, &mut refused, &mut backoff), WakeReason::Redial),
@@ -159,8 +159,8 @@ impl Route {
             let successor = pin!(self.successor(stream.is_proven(), boot));
             let mut connection =
                 Connection::new(stream, reader, self.link(), &self.shared, self.node, self.class);
-            // The peer serves the new connection only after reading the old one to its end, which can take long on a
-            // slow link.
+            // The peer serves the new connection only after reading the old one to its end, which can take
+            // long on a slow link.
             if old.is_some() {
                 connection = connection.extend_first_timeout(config.connection_age_grace);
             }
@@ -186,8 +186,8 @@ impl Route {
         }
     }
 
-    /// Waits until a connection reaches its age limit, and opens its successor. An error gives the reason to close it
-    /// without one.
+    /// Waits until a connection reaches its age limit, and opens its successor. An error gives the reason to
+    /// close it without one.
     async fn successor(&self, is_proven: bool, boot: BootId) -> Result<Dialled, Reason> {
         if !is_proven {
             return std::future::pending().await;

@@ -33,7 +33,8 @@ pub(crate) struct Location {
     pub(crate) is_pinned: bool,
     /// Where `dial` found the peer, if that is not `address`. It is tried first.
     pub(crate) found: Option<String>,
-    /// The stream on which `dial` found the peer. Behind a load balancer, a new one could lead to another node.
+    /// The stream on which `dial` found the peer. Behind a load balancer, a new one could lead to another
+    /// node.
     pub(crate) opened: Option<Stream>,
 }
 

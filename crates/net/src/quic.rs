@@ -28,10 +28,10 @@ use crate::waiter::Used;
 
 /// QUIC connections for an [`Endpoint`](crate::Endpoint).
 ///
-/// Each endpoint connection is a QUIC connection with one stream, so bulk traffic has its own congestion window. All of
-/// them share one UDP socket, apart from a second one for dialling the other IP version. Certificates, node names and
-/// reloading come from [`Tls`]. Compared with TLS over TCP, QUIC saves a round trip when connecting and uses more
-/// CPU per byte.
+/// Each endpoint connection is a QUIC connection with one stream, so bulk traffic has its own congestion
+/// window. All of them share one UDP socket, apart from a second one for dialling the other IP version.
+/// Certificates, node names and reloading come from [`Tls`]. Compared with TLS over TCP, QUIC saves a round
+/// trip when connecting and uses more CPU per byte.
 ///
 /// ```no_run
 /// use quorate_net::quic::{Quic, QuicConfig};
@@ -48,11 +48,12 @@ use crate::waiter::Used;
 /// # Limits
 ///
 /// - Session resumption, 0-RTT data and connection migration are disabled.
-/// - A node that restarts at the same address with the same private key resets its old connections at their next
-///   packet. With a new key, peers wait for [`QuicConfig::idle_max`], unless the node connects to them first.
+/// - A node that restarts at the same address with the same private key resets its old connections at their
+///   next packet. With a new key, peers wait for [`QuicConfig::idle_max`], unless the node connects to them
+///   first.
 /// - Give each node its own private key, because the key also authenticates those resets.
-/// - The endpoint's `shutdown` frees the port, and takes about 50 ms longer for it. If the endpoint is only dropped,
-///   the port stays bound until its connections have drained.
+/// - The endpoint's `shutdown` frees the port, and takes about 50 ms longer for it. If the endpoint is only
+///   dropped, the port stays bound until its connections have drained.
 #[derive(Clone, Copy, Debug)]
 pub struct Quic;
 
@@ -73,11 +74,11 @@ pub struct QuicConfig {
     pub idle_max: Duration,
     /// Flow-control window per connection in bytes: 64 KiB to 1 GiB. Default: 4 MiB.
     ///
-    /// It bounds the receive buffer and the data sent per round trip. At most 64 KiB beyond the congestion window is
-    /// buffered for sending, which limits head-of-line blocking.
+    /// It bounds the receive buffer and the data sent per round trip. At most 64 KiB beyond the congestion
+    /// window is buffered for sending, which limits head-of-line blocking.
     pub window: u32,
-    /// Number of pending handshakes at which clients must validate their address with a stateless Retry, costing one
-    /// round trip. Zero always requires it. Default: 32.
+    /// Number of pending handshakes at which clients must validate their address with a stateless Retry,
+    /// costing one round trip. Zero always requires it. Default: 32.
     ///
     /// Keep it below [`handshakes_max`](crate::EndpointConfig::handshakes_max), where the endpoint stops
     /// accepting.
@@ -318,7 +319,8 @@ impl Acceptor for QuicAcceptor {
     async fn accept(&self) -> io::Result<Accepted> {
         loop {
             let Some(incoming) = self.endpoint.accept().await else {
-                // The listener stops before the socket is shut down, so the socket driver has failed permanently.
+                // The listener stops before the socket is shut down, so the socket driver has failed
+                // permanently.
                 if !self.told.swap(true, Ordering::Relaxed) {
                     tracing::error!(
                         address = %self.socket.local,
@@ -391,8 +393,8 @@ impl Drop for Unfinished {
     }
 }
 
-/// Paces the first retransmissions. UDP has no "connection refused", so the default of 333 ms would add seconds to the
-/// restart of a peer.
+/// Paces the first retransmissions. UDP has no "connection refused", so the default of 333 ms would add
+/// seconds to the restart of a peer.
 const INITIAL_RTT: Duration = Duration::from_millis(50);
 /// Limits on pending incoming connections, and on the buffered bytes of each.
 const INCOMING_MAX: usize = 1024;

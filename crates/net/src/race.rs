@@ -12,8 +12,8 @@ use crate::waiter;
 
 /// Returns the first success, or else the first refusal, or else the last error.
 ///
-/// The next candidate starts after a failure or after [`STAGGER`]. At most [`CANDIDATES_MAX`] are tried. Dropping the
-/// future cancels all attempts.
+/// The next candidate starts after a failure or after [`STAGGER`]. At most [`CANDIDATES_MAX`] are tried.
+/// Dropping the future cancels all attempts.
 pub(crate) async fn race<C, T, F>(
     candidates: impl IntoIterator<Item = C>,
     connect: impl Fn(C) -> F,

@@ -9,7 +9,8 @@ use crate::status::Reporter;
 
 /// Emits one peer's events until it is removed.
 ///
-/// Connections that are still draining after removal emit nothing, because the node may have been added again.
+/// Connections that are still draining after removal emit nothing, because the node may have been added
+/// again.
 pub(crate) struct Reach {
     node: NodeId,
     reporter: Arc<Reporter>,

@@ -1,4 +1,5 @@
-//! The state that an endpoint's handle and all its tasks share: its identity, its settings and its table of peers.
+//! The state that an endpoint's handle and all its tasks share: its identity, its settings and its table of
+//! peers.
 
 mod visit;
 
@@ -84,8 +85,8 @@ impl Shared {
         Hello { started, has_listener, adopted, ..Hello::new(self.local, to, class, self.config.body_max) }
     }
 
-    /// The ID under which a process with a client's credential is known here. It could claim a member's, and so take over
-    /// that member's connection.
+    /// The ID under which a process with a client's credential is known here. It could claim a member's, and
+    /// so take over that member's connection.
     pub(crate) fn client_id(&self, claimed: &NodeIdentity) -> NodeId {
         let mut hasher = DefaultHasher::new();
         (self.seed, claimed).hash(&mut hasher);

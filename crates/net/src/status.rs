@@ -18,11 +18,11 @@ pub struct EndpointStatus {
     pub connected: BTreeSet<NodeId>,
     /// The peers whose latest handshake was rejected, with the cause.
     pub refused: BTreeMap<NodeId, Refusal>,
-    /// Why the listener cannot accept connections, after repeated errors or a panic. It is cleared by the next accepted
-    /// connection, or by a second without an error.
+    /// Why the listener cannot accept connections, after repeated errors or a panic. It is cleared by the
+    /// next accepted connection, or by a second without an error.
     pub listener_error: Option<String>,
-    /// Why the latest incoming connection with a wrong cluster ID, certificate or secret, or with TLS on one side only,
-    /// was rejected. The log has its origin.
+    /// Why the latest incoming connection with a wrong cluster ID, certificate or secret, or with TLS on one
+    /// side only, was rejected. The log has its origin.
     pub incoming_refusal: Option<Refusal>,
 }
 

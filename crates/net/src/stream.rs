@@ -24,8 +24,8 @@ use crate::frame::Integrity;
 ///
 /// Implement it together with [`Acceptor`] to add a connection type, such as vsock or a simulated link.
 /// [`Endpoint`](crate::Endpoint) adds framing, the handshake and reconnection. The `custom_connector` example
-/// implements both traits. A connector that wraps [`Names`](crate::Names), TLS or QUIC must also forward the provided
-/// methods.
+/// implements both traits. A connector that wraps [`Names`](crate::Names), TLS or QUIC must also forward the
+/// provided methods.
 ///
 /// ```
 /// use quorate_net::connection::{Connector, Stream};
@@ -46,8 +46,8 @@ use crate::frame::Integrity;
 pub trait Connector: Send + Sync + 'static {
     /// Opens a stream to `node` at `address`.
     ///
-    /// It runs on each attempt, so resolve names here. Only authenticating connectors need `node`. The endpoint applies
-    /// a timeout.
+    /// It runs on each attempt, so resolve names here. Only authenticating connectors need `node`. The
+    /// endpoint applies a timeout.
     ///
     /// # Cancel safety
     ///
@@ -55,14 +55,16 @@ pub trait Connector: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// Any I/O error; the endpoint retries with backoff. An error with a [`Refusal`](quorate_transport::Refusal) in its
-    /// source chain counts as a rejected handshake, which is reported once and retried more slowly.
+    /// Any I/O error; the endpoint retries with backoff. An error with a
+    /// [`Refusal`](quorate_transport::Refusal) in its source chain counts as a rejected handshake, which is
+    /// reported once and retried more slowly.
     async fn connect(&self, node: NodeId, address: &str) -> io::Result<Stream>;
 
     /// Waits for a reason to retry early, such as new certificates or DNS records since the last
     /// [`connect`](Self::connect) to this peer. The default never completes.
     ///
-    /// The endpoint awaits this between attempts and then resets its backoff, at most once per second and connection.
+    /// The endpoint awaits this between attempts and then resets its backoff, at most once per second and
+    /// connection.
     ///
     /// # Cancel safety
     ///
@@ -74,8 +76,8 @@ pub trait Connector: Send + Sync + 'static {
 
     /// Opens a stream to whichever node is at `address`, for [`dial`](quorate_transport::Transport::dial).
     ///
-    /// The default calls [`connect`](Self::connect) with node ID 0, which suits connectors that ignore the ID. An
-    /// authenticating connector checks the ID through [`Stream::proven`] instead.
+    /// The default calls [`connect`](Self::connect) with node ID 0, which suits connectors that ignore the
+    /// ID. An authenticating connector checks the ID through [`Stream::proven`] instead.
     ///
     /// # Errors
     ///
@@ -104,8 +106,8 @@ pub trait Connector: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Releases the connector's own sockets, promptly. [`Endpoint::drain`](crate::Endpoint::drain) calls it last, and
-    /// may call it more than once. The default does nothing.
+    /// Releases the connector's own sockets, promptly. [`Endpoint::drain`](crate::Endpoint::drain) calls it
+    /// last, and may call it more than once. The default does nothing.
     async fn shutdown(&self) {}
 }
 
@@ -142,8 +144,8 @@ pub trait Connector: Send + Sync + 'static {
 pub trait Acceptor: Send + Sync + 'static {
     /// Waits for the next incoming stream.
     ///
-    /// Put work that waits for the peer, such as a TLS handshake, in [`Accepted::later`]. Otherwise one silent client
-    /// blocks all others.
+    /// Put work that waits for the peer, such as a TLS handshake, in [`Accepted::later`]. Otherwise one
+    /// silent client blocks all others.
     ///
     /// # Cancel safety
     ///
@@ -170,8 +172,8 @@ impl Accepted {
         Self::later(origin, async move { Ok(stream) })
     }
 
-    /// Wraps a future that completes the stream's setup. The endpoint's handshake timeout and handshake limit apply to
-    /// it.
+    /// Wraps a future that completes the stream's setup. The endpoint's handshake timeout and handshake limit
+    /// apply to it.
     pub fn later(
         origin: impl Into<String>,
         open: impl Future<Output = io::Result<Stream>> + Send + 'static,
@@ -231,12 +233,13 @@ impl Stream {
 
     /// Marks the stream as authenticated.
     ///
-    /// `vouches` returns whether the peer's credential matches the identity that it claims in the handshake. A mismatch
-    /// is rejected as [`Untrusted`](quorate_transport::Refusal::Untrusted). If this is called several times, all checks
-    /// must pass.
+    /// `vouches` returns whether the peer's credential matches the identity that it claims in the handshake.
+    /// A mismatch is rejected as [`Untrusted`](quorate_transport::Refusal::Untrusted). If this is called
+    /// several times, all checks must pass.
     ///
-    /// Authenticated streams are renewed after [`connection_age_max`](crate::EndpointConfig::connection_age_max). Other
-    /// streams accept any claimed identity and have no age limit.
+    /// Authenticated streams are renewed after
+    /// [`connection_age_max`](crate::EndpointConfig::connection_age_max). Other streams accept any claimed
+    /// identity and have no age limit.
     #[doc(alias = "authenticated")]
     pub fn proven(mut self, vouches: impl Fn(&NodeIdentity) -> bool + Send + Sync + 'static) -> Self {
         let before = self.vouches.take();
@@ -246,9 +249,11 @@ impl Stream {
         self
     }
 
-    /// Limits what the peer of an accepted stream may do under the identity that it claims. Of several limits, the lowest counts.
+    /// Limits what the peer of an accepted stream may do under the identity that it claims. Of several
+    /// limits, the lowest counts.
     ///
-    /// A peer below [`Access::Member`] is a [client](crate::manual::operations#give-clients-their-own-credentials).
+    /// A peer below [`Access::Member`] is a
+    /// [client](crate::manual::operations#give-clients-their-own-credentials).
     pub fn restricted(mut self, access: impl Fn(&NodeIdentity) -> Access + Send + Sync + 'static) -> Self {
         let before = self.access.take();
         self.access = Some(Box::new(move |identity| {
@@ -259,18 +264,19 @@ impl Stream {
 
     /// Marks the stream as integrity-protected: like TLS, it fails instead of returning altered bytes.
     ///
-    /// If both sides declare this, frame bodies skip their CRC32C checksum. [`wrapped`](Self::wrapped) clears the mark,
-    /// because nothing verifies the added layer.
+    /// If both sides declare this, frame bodies skip their CRC32C checksum. [`wrapped`](Self::wrapped) clears
+    /// the mark, because nothing verifies the added layer.
     ///
-    /// A sealed stream that is not [`proven`](Self::proven) counts as anonymous, and gets no reverse connections.
+    /// A sealed stream that is not [`proven`](Self::proven) counts as anonymous, and gets no reverse
+    /// connections.
     #[doc(alias = "integrity")]
     pub fn sealed(mut self) -> Self {
         self.integrity = Integrity::Sealed;
         self
     }
 
-    /// Adds a callback that runs when the endpoint's handshake succeeds, confirming that the address led to the right
-    /// node.
+    /// Adds a callback that runs when the endpoint's handshake succeeds, confirming that the address led to
+    /// the right node.
     pub fn when_established(mut self, act: impl FnOnce() + Send + 'static) -> Self {
         let before = self.established.take();
         self.established = Some(Box::new(move || {

@@ -15,12 +15,13 @@ use crate::stream::{Accepted, Acceptor, Connector, Stream};
 
 /// Plain TCP connections, without encryption or authentication.
 ///
-/// Addresses are `host:port` and are resolved on each attempt. Up to eight addresses of a host are tried concurrently,
-/// started 250 ms apart (RFC 8305, section 5). Wrap it in [`Names`](crate::Names) to also fail over when a handshake
-/// fails.
+/// Addresses are `host:port` and are resolved on each attempt. Up to eight addresses of a host are tried
+/// concurrently, started 250 ms apart (RFC 8305, section 5). Wrap it in [`Names`](crate::Names) to also fail
+/// over when a handshake fails.
 ///
 /// Sockets use keepalive and `TCP_NODELAY`; the endpoint batches frames itself. On Linux and Android,
-/// `TCP_NOTSENT_LOWAT` limits unsent kernel data to 64 KiB, so that control messages can overtake queued data.
+/// `TCP_NOTSENT_LOWAT` limits unsent kernel data to 64 KiB, so that control messages can overtake queued
+/// data.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Tcp;
 
@@ -85,8 +86,8 @@ fn tuned(stream: TcpStream) -> io::Result<Stream> {
     Ok(Stream::from_halves(reader, writer).resolved_to(resolved))
 }
 
-/// Connections wait here while the endpoint is at its handshake limit. Tokio's 128 would make a further one repeat its SYN
-/// after a second. The system may cap it.
+/// Connections wait here while the endpoint is at its handshake limit. Tokio's 128 would make a further one
+/// repeat its SYN after a second. The system may cap it.
 const BACKLOG: i32 = 1024;
 /// Both the idle time before the first probe and the pause between probes.
 const KEEPALIVE: Duration = Duration::from_secs(5);

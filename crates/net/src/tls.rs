@@ -56,13 +56,13 @@ pub use self::wrap::{TlsAcceptor, TlsConnector};
 ///
 /// # Verification
 ///
-/// Both certificates must chain to a trusted root, be currently valid, and carry the name that [`NodeNames`] assigns to
-/// their node. One node's certificate therefore cannot impersonate another. The dialling node reports failures as
-/// [`Refusal::Untrusted`](quorate_transport::Refusal::Untrusted). A certificate with an extended key usage needs
-/// `clientAuth` to dial and `serverAuth` to accept.
+/// Both certificates must chain to a trusted root, be currently valid, and carry the name that [`NodeNames`]
+/// assigns to their node. One node's certificate therefore cannot impersonate another. The dialling node
+/// reports failures as [`Refusal::Untrusted`](quorate_transport::Refusal::Untrusted). A certificate with an
+/// extended key usage needs `clientAuth` to dial and `serverAuth` to accept.
 ///
-/// Only TLS 1.3 is supported, and AES-128-GCM is preferred. Session resumption and early data are disabled, so each
-/// connection is fully verified. The process-wide rustls provider is neither used nor installed.
+/// Only TLS 1.3 is supported, and AES-128-GCM is preferred. Session resumption and early data are disabled,
+/// so each connection is fully verified. The process-wide rustls provider is neither used nor installed.
 #[doc(alias = "mTLS", alias = "SSL", alias = "encryption")]
 #[derive(Clone)]
 pub struct Tls(Arc<Inner>);
@@ -157,9 +157,10 @@ pub enum ClientProof {
 impl Tls {
     /// Creates a TLS context.
     ///
-    /// A certificate that is expired, not yet valid or a CA's is logged as an error but accepted, so that the node can
-    /// start and be repaired with [`reload`](Self::reload). So is one that lacks a key usage, which still serves a
-    /// node that only dials or only accepts. Only peers check the certificate's name and issuer.
+    /// A certificate that is expired, not yet valid or a CA's is logged as an error but accepted, so that the
+    /// node can start and be repaired with [`reload`](Self::reload). So is one that lacks a key usage, which
+    /// still serves a node that only dials or only accepts. Only peers check the certificate's name and
+    /// issuer.
     ///
     /// # Errors
     ///
@@ -186,10 +187,11 @@ impl Tls {
         })))
     }
 
-    /// Creates a TLS context that admits the holders of a secret, without certificates. A holder can claim any node ID.
+    /// Creates a TLS context that admits the holders of a secret, without certificates. A holder can claim
+    /// any node ID.
     ///
-    /// Connections are encrypted with keys of their own, so a leaked secret does not reveal recorded traffic. Both sides
-    /// report a mismatch as [`Mistrust::WrongSecret`](quorate_transport::Mistrust::WrongSecret).
+    /// Connections are encrypted with keys of their own, so a leaked secret does not reveal recorded traffic.
+    /// Both sides report a mismatch as [`Mistrust::WrongSecret`](quorate_transport::Mistrust::WrongSecret).
     ///
     /// ```no_run
     /// use quorate_net::tls::{Secret, Tls};
@@ -220,7 +222,8 @@ impl Tls {
     ///
     /// # Errors
     ///
-    /// [`TlsError::OtherKind`] if this context uses certificates, and those of [`with_secret`](Self::with_secret).
+    /// [`TlsError::OtherKind`] if this context uses certificates, and those of
+    /// [`with_secret`](Self::with_secret).
     pub fn reload_secret(&self, secret: &Secret) -> Result<(), TlsError> {
         if self.0.names.is_some() {
             return Err(TlsError::OtherKind);
@@ -230,14 +233,16 @@ impl Tls {
 
     /// Rotates certificates without a restart.
     ///
-    /// New handshakes use `material`, and pending reconnects retry early. A client whose credential is no longer accepted is
-    /// disconnected. Other connections continue until [`close_revoked`](Self::close_revoked) or
+    /// New handshakes use `material`, and pending reconnects retry early. A client whose credential is no
+    /// longer accepted is disconnected. Other connections continue until
+    /// [`close_revoked`](Self::close_revoked) or
     /// [`connection_age_max`](crate::EndpointConfig::connection_age_max).
     ///
     /// # Errors
     ///
-    /// Those of [`new`](Self::new), and a certificate that is expired, not yet valid, a CA's, or lacks a key usage
-    /// that the first one had. [`TlsError::OtherKind`] if this context uses a secret. The previous material stays in use.
+    /// Those of [`new`](Self::new), and a certificate that is expired, not yet valid, a CA's, or lacks a key
+    /// usage that the first one had. [`TlsError::OtherKind`] if this context uses a secret. The previous
+    /// material stays in use.
     #[doc(alias = "rotate")]
     pub fn reload(&self, material: TlsMaterial) -> Result<(), TlsError> {
         if self.0.names.is_none() {
@@ -252,8 +257,9 @@ impl Tls {
         Ok(())
     }
 
-    /// Closes the connections whose peer's secret or certificate is no longer accepted, and returns their number. Call it after a
-    /// reload that revokes a member's credential. Their calls in flight end with an unknown outcome.
+    /// Closes the connections whose peer's secret or certificate is no longer accepted, and returns their
+    /// number. Call it after a reload that revokes a member's credential. Their calls in flight end with an
+    /// unknown outcome.
     #[doc(alias = "revoke")]
     pub fn close_revoked(&self) -> usize {
         self.close_revoked_up_to(Access::Member)

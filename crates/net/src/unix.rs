@@ -18,8 +18,8 @@ use crate::stream::{Accepted, Acceptor, Connector, Stream};
 
 /// Unix domain socket connections. Addresses are file system paths.
 ///
-/// The permissions of the socket and its directory control access; by default only the owner can connect. Node IDs are
-/// not authenticated.
+/// The permissions of the socket and its directory control access; by default only the owner can connect.
+/// Node IDs are not authenticated.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -46,10 +46,11 @@ pub struct Unix;
 )]
 #[non_exhaustive]
 pub struct UnixConfig {
-    /// The socket's permissions, 0 to `0o777`. Linux requires write permission to connect; some systems check only the
-    /// directory. Default: `0o600`.
+    /// The socket's permissions, 0 to `0o777`. Linux requires write permission to connect; some systems check
+    /// only the directory. Default: `0o600`.
     pub mode: u32,
-    /// The listen backlog, 1 to 65,535, which the system may cap. Further connections wait or fail. Default: 1,024.
+    /// The listen backlog, 1 to 65,535, which the system may cap. Further connections wait or fail. Default:
+    /// 1,024.
     pub backlog: u16,
 }
 
@@ -135,16 +136,16 @@ impl UnixConfig {
 impl Unix {
     /// Listens on `path`, replacing a stale socket file.
     ///
-    /// The acceptor holds a lock on `PATH.lock`, which the system releases if the process dies. Dropping the acceptor
-    /// removes the socket. The lock file stays, because removing it would let two processes lock different files of the
-    /// same name.
+    /// The acceptor holds a lock on `PATH.lock`, which the system releases if the process dies. Dropping the
+    /// acceptor removes the socket. The lock file stays, because removing it would let two processes lock
+    /// different files of the same name.
     ///
     /// Permissions are set before any client can connect. The call blocks for a few file system operations.
     ///
     /// # Errors
     ///
-    /// A [`UnixError`] if the socket is in use, the path is invalid or not a socket, the configuration is invalid, or
-    /// I/O fails.
+    /// A [`UnixError`] if the socket is in use, the path is invalid or not a socket, the configuration is
+    /// invalid, or I/O fails.
     ///
     /// # Panics
     ///

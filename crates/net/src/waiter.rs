@@ -1,7 +1,7 @@
 //! A task-local that tells a connector which link (main or bulk) is dialling.
 //!
-//! Both links share a connector, node and address. Connectors track [changes](crate::Connector::changed) per link, so
-//! that one link's attempt does not hide a change from the other.
+//! Both links share a connector, node and address. Connectors track [changes](crate::Connector::changed) per
+//! link, so that one link's attempt does not hide a change from the other.
 
 #[cfg(feature = "tls")]
 use std::collections::BTreeMap;
@@ -35,7 +35,8 @@ pub(crate) struct Used(Mutex<BTreeMap<(NodeId, Class), u64>>);
 
 #[cfg(feature = "tls")]
 impl Used {
-    /// Records that the current link uses `generation` for a node. At the limit, evicts the oldest generation.
+    /// Records that the current link uses `generation` for a node. At the limit, evicts the oldest
+    /// generation.
     pub(crate) fn note(&self, node: NodeId, generation: u64) {
         let mut used = self.lock();
         let key = (node, current());

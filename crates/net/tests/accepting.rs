@@ -1,5 +1,5 @@
-//! Admission of incoming connections: superseded incarnations, the connection limit and accept errors. The clock is
-//! paused.
+//! Admission of incoming connections: superseded incarnations, the connection limit and accept errors. The
+//! clock is paused.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};

@@ -1,4 +1,5 @@
-//! The transport conformance kit, run on each connection type. Types that need a feature run when it is enabled.
+//! The transport conformance kit, run on each connection type. Types that need a feature run when it is
+//! enabled.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! A server whose open file limit is below its number of clients. It runs in a child process, which has its own limit.
+//! A server whose open file limit is below its number of clients. It runs in a child process, which has its
+//! own limit.
 
 #![expect(clippy::unwrap_used, reason = "a test helper panics as its test would")]
 

@@ -1,5 +1,5 @@
-//! Name resolution: which address is dialled, and when a name is resolved again. The clock is paused, and only the
-//! resolver's own tests use sockets.
+//! Name resolution: which address is dialled, and when a name is resolved again. The clock is paused, and
+//! only the resolver's own tests use sockets.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,5 +1,6 @@
-//! Sends arbitrary and mutated byte streams to an endpoint, which must not panic, hang, grow without bound or disturb
-//! other peers. `QUORATE_STREAMS` sets the number of each kind (default 3,000), and `QUORATE_SEED` the seed.
+//! Sends arbitrary and mutated byte streams to an endpoint, which must not panic, hang, grow without bound or
+//! disturb other peers. `QUORATE_STREAMS` sets the number of each kind (default 3,000), and `QUORATE_SEED`
+//! the seed.
 
 mod support;
 

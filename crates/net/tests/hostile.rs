@@ -273,8 +273,8 @@ async fn silent_clients_lock_nobody_out() {
 async fn unread_bytes_at_a_shutdown_cause_no_connection_reset() {
     let (_one, two, mut answers) = pair().await;
     answers.begun().await;
-    // The receive buffer is so small that most of the response is still in the endpoint's kernel buffer when it shuts
-    // down.
+    // The receive buffer is so small that most of the response is still in the endpoint's kernel buffer when
+    // it shuts down.
     let socket = TcpSocket::new_v4().expect("sockets can be made");
     socket.set_recv_buffer_size(4096).expect("it can be small");
     let address = two.local_addr().parse().expect("it is an address");

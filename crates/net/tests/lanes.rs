@@ -1,5 +1,5 @@
-//! Heartbeats never wait behind a snapshot: round trips over a link of 400 Mbit/s with 5 ms of latency each way, while
-//! 64 MiB cross it. The clock is paused, so the figures are the same on every machine.
+//! Heartbeats never wait behind a snapshot: round trips over a link of 400 Mbit/s with 5 ms of latency each
+//! way, while 64 MiB cross it. The clock is paused, so the figures are the same on every machine.
 
 mod link;
 

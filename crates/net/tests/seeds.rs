@@ -122,7 +122,8 @@ async fn a_refusal_at_a_peers_former_address_is_not_that_of_the_dialled_one() {
     let one = builder(ONE).config(config()).start(connector, lines.listen("former")).unwrap();
     one.set_peer_address(TWO, "former").unwrap();
     let two = start(builder(TWO), &lines, "current");
-    // Node 2 stops after it has identified itself, so the link falls back to the address that node 1 has taken over.
+    // Node 2 stops after it has identified itself, so the link falls back to the address that node 1 has
+    // taken over.
     let stop = async {
         sleep(latency * 3 / 2).await;
         two.shutdown().await;

@@ -1,5 +1,5 @@
-//! Slow links that make progress, in plain text and over TLS, which hides the progress of a record. The clock is
-//! paused.
+//! Slow links that make progress, in plain text and over TLS, which hides the progress of a record. The clock
+//! is paused.
 
 use std::io;
 use std::sync::Arc;

@@ -263,7 +263,8 @@ async fn control_messages_overtake_a_long_message_in_flight() {
     for _ in 0..5 {
         let began = Instant::now();
         one.call(TWO, message("0").on_lane(Lane::Control)).await.expect("two answers");
-        // The wait is one fragment plus the stream's buffer in each direction. The long messages take over 6 s.
+        // The wait is one fragment plus the stream's buffer in each direction. The long messages take over 6
+        // s.
         assert!(began.elapsed() < Duration::from_millis(1500), "it took {:?}", began.elapsed());
     }
     assert!(!out.is_finished());

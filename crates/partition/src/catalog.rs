@@ -7,8 +7,9 @@ use crate::{Error, Operation, PartitionId, PartitionMap, Plan, Step};
 /// The durable state of a partitioned cluster: the map, the latest plan and its progress.
 ///
 /// It is a deterministic state machine. Keep it in a Raft group or a database row: pass each [`Command`] to
-/// [`apply`](Self::apply), and use [`encode`](Self::encode) for snapshots. A step is recorded before it starts, and the
-/// map changes together with the record that the step is done. An executor can therefore resume from any state.
+/// [`apply`](Self::apply), and use [`encode`](Self::encode) for snapshots. A step is recorded before it
+/// starts, and the map changes together with the record that the step is done. An executor can therefore
+/// resume from any state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Catalog {
     map: PartitionMap,
@@ -18,8 +19,8 @@ pub struct Catalog {
     carried: usize,
     /// The operations before this index have started, except for those in `passed`.
     started: usize,
-    /// The waiting operations that later ones have overtaken. A split keeps the ID that the plan gives its right half;
-    /// other operations have 0.
+    /// The waiting operations that later ones have overtaken. A split keeps the ID that the plan gives its
+    /// right half; other operations have 0.
     passed: BTreeMap<usize, PartitionId>,
     /// The running operations that are set aside.
     stuck: BTreeSet<usize>,
@@ -44,7 +45,8 @@ pub struct Progress {
     pub cancelled: bool,
 }
 
-/// A change to a [`Catalog`], made by an executor. It applies to one revision only, so duplicates are harmless.
+/// A change to a [`Catalog`], made by an executor. It applies to one revision only, so duplicates are
+/// harmless.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Command {
     pub(crate) revision: u64,
@@ -88,7 +90,8 @@ impl Catalog {
         self.revision
     }
 
-    /// The latest plan, finished or not. It ends with the operations that were [stuck](Self::stuck) when it was submitted.
+    /// The latest plan, finished or not. It ends with the operations that were [stuck](Self::stuck) when it
+    /// was submitted.
     pub fn plan(&self) -> &Plan {
         &self.plan
     }
@@ -98,7 +101,8 @@ impl Catalog {
         self.progress
     }
 
-    /// The steps that may have started and are not known to be done, with the index of their operation in the plan.
+    /// The steps that may have started and are not known to be done, with the index of their operation in the
+    /// plan.
     pub fn steps(&self) -> impl Iterator<Item = (usize, &Step)> {
         self.running.iter().map(|(index, step)| (*index, step))
     }
@@ -117,8 +121,8 @@ impl Catalog {
         self.running.is_empty() && self.waiting().next().is_none()
     }
 
-    /// Whether another plan can be submitted: all that is left of the latest one is stuck, or waits for a stuck step.
-    /// The new plan takes over the stuck steps, and replaces the waiting operations.
+    /// Whether another plan can be submitted: all that is left of the latest one is stuck, or waits for a
+    /// stuck step. The new plan takes over the stuck steps, and replaces the waiting operations.
     pub fn accepts_plans(&self) -> bool {
         self.running.len() == self.stuck.len() && self.startable().next().is_none()
     }
@@ -127,8 +131,8 @@ impl Catalog {
     ///
     /// # Errors
     ///
-    /// [`Error::StaleCommand`] if another command came first. For a new plan, [`Error::Busy`] or the errors of
-    /// [`Plan::apply`]. The catalog is then unchanged.
+    /// [`Error::StaleCommand`] if another command came first. For a new plan, [`Error::Busy`] or the errors
+    /// of [`Plan::apply`]. The catalog is then unchanged.
     pub fn apply(&mut self, command: &Command) -> Result<(), Error> {
         let stale = Error::StaleCommand { revision: self.revision };
         if command.revision != self.revision {
@@ -170,8 +174,9 @@ impl Catalog {
         Ok(())
     }
 
-    /// For `quorate-sharded` only. Drops a partition's stuck removal of a replica that the map lists, and the waiting operations. The
-    /// replica stays. Returns false, and changes nothing, without such a step or unless it [accepts plans](Self::accepts_plans).
+    /// For `quorate-sharded` only. Drops a partition's stuck removal of a replica that the map lists, and the
+    /// waiting operations. The replica stays. Returns false, and changes nothing, without such a step or
+    /// unless it [accepts plans](Self::accepts_plans).
     #[doc(hidden)]
     pub fn abandon_removal(&mut self, id: PartitionId) -> bool {
         let is_listed = |node| self.map.get(id).is_some_and(|it| it.replicas().contains(node));
@@ -255,8 +260,8 @@ impl Catalog {
             .take_while(|_| !self.progress.cancelled)
     }
 
-    /// The waiting operations that depend on no unfinished one. An operation depends on the earlier ones that use or
-    /// create one of its partitions, and on those that free room on its target.
+    /// The waiting operations that depend on no unfinished one. An operation depends on the earlier ones that
+    /// use or create one of its partitions, and on those that free room on its target.
     pub(crate) fn startable(&self) -> impl Iterator<Item = usize> {
         let operations = self.plan.operations();
         let own = self.running.keys().filter(|index| **index < self.submitted());

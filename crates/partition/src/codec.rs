@@ -1,5 +1,5 @@
-//! An encoding is a byte that names the type, a byte with the format version, and little-endian fields. A value is
-//! written in version 1 unless it needs version 2.
+//! An encoding is a byte that names the type, a byte with the format version, and little-endian fields. A
+//! value is written in version 1 unless it needs version 2.
 
 use quorate_core::wire;
 
@@ -105,8 +105,8 @@ macro_rules! encoding {
             ///
             /// # Errors
             ///
-            /// [`Error::FormatVersion`] for another format version, [`Error::Decode`] for malformed bytes, or the
-            /// error for the invariant that the value would violate.
+            /// [`Error::FormatVersion`] for another format version, [`Error::Decode`] for malformed bytes, or
+            /// the error for the invariant that the value would violate.
             pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
                 $crate::codec::decode($kind, bytes, Self::read, $extend)
             }

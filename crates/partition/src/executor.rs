@@ -1,11 +1,12 @@
 //! Carries out a [`Plan`] step by step, and resumes it after a crash.
 //!
-//! The application implements [`Cluster`]. The executor keeps no state of its own: its progress is in the [`Catalog`].
-//! Call [`Executor::resume`] at start-up or on becoming leader, and [`Executor::run`] for each new plan. Or
-//! [`start`](Executor::start) it in the background, where it also retries the steps that have failed.
+//! The application implements [`Cluster`]. The executor keeps no state of its own: its progress is in the
+//! [`Catalog`]. Call [`Executor::resume`] at start-up or on becoming leader, and [`Executor::run`] for each
+//! new plan. Or [`start`](Executor::start) it in the background, where it also retries the steps that have
+//! failed.
 //!
-//! A step that keeps failing is set aside. It blocks only its own partition: the rest of the plan runs, and so do later
-//! plans. [`Catalog::stuck`] lists such partitions.
+//! A step that keeps failing is set aside. It blocks only its own partition: the rest of the plan runs, and
+//! so do later plans. [`Catalog::stuck`] lists such partitions.
 //!
 //! ```
 //! use std::sync::Mutex;
@@ -67,16 +68,16 @@ use session::Session;
 ///
 /// # Idempotence and fencing
 ///
-/// A step can be dropped at any await, repeated after it succeeded, or delivered late by a former executor. So if the
-/// partition's stored epoch is above the one given, or the partition was merged away, change nothing. If it is equal,
-/// finish what is left of the step. Make this comparison atomic with the change, for example in the partition's Raft
-/// log. Epochs can skip a number.
+/// A step can be dropped at any await, repeated after it succeeded, or delivered late by a former executor.
+/// So if the partition's stored epoch is above the one given, or the partition was merged away, change
+/// nothing. If it is equal, finish what is left of the step. Make this comparison atomic with the change, for
+/// example in the partition's Raft log. Epochs can skip a number.
 pub trait Cluster: Send + Sync + 'static {
     /// Reads the catalog. The read must reflect each command that was committed before it.
     fn load(&self) -> impl Future<Output = Result<Catalog, BoxError>> + Send;
 
-    /// Passes the command to [`Catalog::apply`] atomically and durably, and returns whether that accepted it. Return an
-    /// error if the outcome is unknown.
+    /// Passes the command to [`Catalog::apply`] atomically and durably, and returns whether that accepted it.
+    /// Return an error if the outcome is unknown.
     fn commit(&self, command: &Command) -> impl Future<Output = Result<bool, BoxError>> + Send;
 
     /// Adds a replica on `node` and waits until it has caught up. With Raft: add a learner, then promote it.
@@ -88,19 +89,21 @@ pub trait Cluster: Send + Sync + 'static {
 
     /// Removes the replica on `node`, after transferring leadership if it leads.
     ///
-    /// The node may be down. When a cancelled addition is rolled back, the node may be a learner or no member at all.
+    /// The node may be down. When a cancelled addition is rolled back, the node may be a learner or no member
+    /// at all.
     fn remove_replica(
         &self,
         partition: &Partition,
         node: NodeId,
     ) -> impl Future<Output = Result<(), BoxError>> + Send;
 
-    /// Shrinks the partition with the ID of `left` to `left`, and creates `right` on the same nodes from the rest.
+    /// Shrinks the partition with the ID of `left` to `left`, and creates `right` on the same nodes from the
+    /// rest.
     fn split(&self, left: &Partition, right: &Partition)
     -> impl Future<Output = Result<(), BoxError>> + Send;
 
-    /// Stops `right` from serving, then extends its left neighbour to `merged` with its data. Both are on the same
-    /// nodes. `merged` has the neighbour's ID and is the descriptor to fence with.
+    /// Stops `right` from serving, then extends its left neighbour to `merged` with its data. Both are on the
+    /// same nodes. `merged` has the neighbour's ID and is the descriptor to fence with.
     fn merge(
         &self,
         merged: &Partition,
@@ -119,8 +122,8 @@ pub trait Cluster: Send + Sync + 'static {
     }
 }
 
-/// The error of a step that cannot succeed for now, as when its partition has no majority. The executor sets the step
-/// aside without further attempts.
+/// The error of a step that cannot succeed for now, as when its partition has no majority. The executor sets
+/// the step aside without further attempts.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Stuck(String);
@@ -156,8 +159,8 @@ pub struct Config {
     /// How long one `load` or `commit` may take. Default: 10 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub catalog_timeout: Duration,
-    /// How often a step is tried before it is set aside, and a catalog access before the run fails, at least 1.
-    /// Default: 10.
+    /// How often a step is tried before it is set aside, and a catalog access before the run fails, at
+    /// least 1. Default: 10.
     pub attempts_max: u32,
     /// The delay before the first retry. It doubles each time. Default: 50 ms.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
@@ -165,8 +168,8 @@ pub struct Config {
     /// The longest delay before a retry. Default: 5 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub backoff_max: Duration,
-    /// Whether a failing step can be overtaken and set aside. Both need format version 2 of the catalog, so turn this off
-    /// while release 0.1.1 runs one of its replicas. Default: on.
+    /// Whether a failing step can be overtaken and set aside. Both need format version 2 of the catalog, so
+    /// turn this off while release 0.1.1 runs one of its replicas. Default: on.
     pub set_aside: bool,
 }
 
@@ -270,8 +273,9 @@ impl HasOutcome for RunError {
 
 /// Runs plans against a [`Cluster`].
 ///
-/// Operations overlap if they concern different partitions. They start in the plan's order, unless a step is failing.
-/// Two executors may run at once, as after a leader change: each command applies once, and epochs fence the steps.
+/// Operations overlap if they concern different partitions. They start in the plan's order, unless a step is
+/// failing. Two executors may run at once, as after a leader change: each command applies once, and epochs
+/// fence the steps.
 #[doc(alias("rebalancer", "migration"))]
 pub struct Executor<C> {
     cluster: Arc<C>,
@@ -288,7 +292,8 @@ impl<C: Cluster> Executor<C> {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] if a limit other than `start_interval_min` is zero, or `backoff_max` is below `backoff_min`.
+    /// [`Error::Config`] if a limit other than `start_interval_min` is zero, or `backoff_max` is below
+    /// `backoff_min`.
     pub fn new(cluster: C, config: Config) -> Result<Self, Error> {
         config.validate()?;
         Ok(Self {
@@ -311,9 +316,9 @@ impl<C: Cluster> Executor<C> {
         &self.cluster
     }
 
-    /// Stores the plan in the catalog and runs it until it is complete or cancelled. If the catalog's latest plan is
-    /// this one, it resumes. A cancelled plan that has changed nothing starts again. The stuck steps of earlier plans
-    /// are left for [`resume`](Self::resume).
+    /// Stores the plan in the catalog and runs it until it is complete or cancelled. If the catalog's latest
+    /// plan is this one, it resumes. A cancelled plan that has changed nothing starts again. The stuck steps
+    /// of earlier plans are left for [`resume`](Self::resume).
     ///
     /// Dropping the future aborts the steps in flight, like a crash.
     ///
@@ -340,7 +345,8 @@ impl<C: Cluster> Executor<C> {
         Ok(session)
     }
 
-    /// Runs what is left of the catalog's latest plan, and retries all stuck steps. Dropping the future is like a crash.
+    /// Runs what is left of the catalog's latest plan, and retries all stuck steps. Dropping the future is
+    /// like a crash.
     ///
     /// # Errors
     ///
@@ -352,9 +358,9 @@ impl<C: Cluster> Executor<C> {
 
     /// Durably cancels the catalog's unfinished plan, if there is one.
     ///
-    /// No further operation starts, and unfinished additions are rolled back. Other steps in flight are completed, so
-    /// no extra replica remains. A run of this executor does that at once, and another executor after its next step or
-    /// retry. If no run is active, call [`resume`](Self::resume).
+    /// No further operation starts, and unfinished additions are rolled back. Other steps in flight are
+    /// completed, so no extra replica remains. A run of this executor does that at once, and another executor
+    /// after its next step or retry. If no run is active, call [`resume`](Self::resume).
     ///
     /// # Errors
     ///

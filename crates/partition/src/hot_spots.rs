@@ -29,8 +29,8 @@ use crate::{Error, Partition, PartitionId};
 
 /// The thresholds of a [`Detector`].
 ///
-/// Each merge threshold must be below half of its split threshold. The halves of an even split are then not cold, and
-/// two cold partitions do not split after they merge.
+/// Each merge threshold must be below half of its split threshold. The halves of an even split are then not
+/// cold, and two cold partitions do not split after they merge.
 #[derive(Clone, Debug)]
 #[cfg_attr(
     feature = "serde",
@@ -39,7 +39,8 @@ use crate::{Error, Partition, PartitionId};
 )]
 #[non_exhaustive]
 pub struct Config {
-    /// A partition above this size splits. Smaller ones move faster, but there are more of them. Default: 512 MiB.
+    /// A partition above this size splits. Smaller ones move faster, but there are more of them. Default: 512
+    /// MiB.
     pub split_bytes: u64,
     /// A partition is cold only at or below this size. Default: 64 MiB.
     pub merge_bytes: u64,
@@ -50,18 +51,19 @@ pub struct Config {
     /// The shortest period over which load is measured, above zero. Default: 1 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub window: Duration,
-    /// How long a partition must stay hot before it splits. Longer ignores more bursts. Those that are six times this apart count
-    /// separately. Default: 10 s.
+    /// How long a partition must stay hot before it splits. Longer ignores more bursts. Those that are six
+    /// times this apart count separately. Default: 10 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub sustain: Duration,
-    /// How long a partition must stay small and idle before it is cold. Keep it far above `sustain`, so that a pause in the
-    /// load does not undo a split. The default, `None`, is 30 times `sustain`: 5 minutes.
+    /// How long a partition must stay small and idle before it is cold. Keep it far above `sustain`, so that
+    /// a pause in the load does not undo a split. The default, `None`, is 30 times `sustain`: 5 minutes.
     #[cfg_attr(
         feature = "serde",
         serde(with = "quorate_core::config::duration::option", skip_serializing_if = "Option::is_none")
     )]
     pub merge_after: Option<Duration>,
-    /// How long the detector is silent about a partition after it advised a split or found none. Default: 60 s.
+    /// How long the detector is silent about a partition after it advised a split or found none. Default: 60
+    /// s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub cooldown: Duration,
     /// How many keys are sampled for each partition, at least 2. More give a more even split. Default: 128.
@@ -114,7 +116,8 @@ impl Default for Config {
     }
 }
 
-/// What to do about a partition. Split points are [positions](crate::Scheme) for [`Plan::split`](crate::Plan::split).
+/// What to do about a partition. Split points are [positions](crate::Scheme) for
+/// [`Plan::split`](crate::Plan::split).
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Advice {
@@ -122,8 +125,8 @@ pub enum Advice {
     SplitBySize(Vec<u8>),
     /// The partition is hot. This position halves its sampled requests.
     SplitByLoad(Vec<u8>),
-    /// This key, or its hash slot, has over three quarters of the load or all of the bytes, so no split helps. Or the
-    /// load moves through the keys in order, as with time stamps, and has reached this one.
+    /// This key, or its hash slot, has over three quarters of the load or all of the bytes, so no split
+    /// helps. Or the load moves through the keys in order, as with time stamps, and has reached this one.
     #[doc(alias("hot key"))]
     Unsplittable(Vec<u8>),
     /// The partition has stayed small and idle. Merge it with a neighbour that is also cold.
@@ -146,11 +149,12 @@ struct Watch {
     window_start: Option<Duration>,
     requests: u64,
     load: u64,
-    /// A uniform sample of the `sampled` requests since the partition became hot (reservoir sampling), each with
-    /// its number.
+    /// A uniform sample of the `sampled` requests since the partition became hot (reservoir sampling), each
+    /// with its number.
     sample: Vec<(u64, Vec<u8>)>,
     sampled: u64,
-    /// The requests above `split_load` since it became hot, less those below. They bridge the lulls between bursts.
+    /// The requests above `split_load` since it became hot, less those below. They bridge the lulls between
+    /// bursts.
     surplus: f64,
     hot_for: Duration,
     cold_for: Duration,
@@ -184,10 +188,11 @@ impl Detector {
         }
     }
 
-    /// Judges a partition of `bytes` bytes. Call it about once per `window`, with the time since any fixed instant.
+    /// Judges a partition of `bytes` bytes. Call it about once per `window`, with the time since any fixed
+    /// instant.
     ///
-    /// `sizes` lists the partition's keys with their sizes, or a uniform sample of them, in any order. It is read only
-    /// if the partition is too large; if it is empty, there is no advice by size.
+    /// `sizes` lists the partition's keys with their sizes, or a uniform sample of them, in any order. It is
+    /// read only if the partition is too large; if it is empty, there is no advice by size.
     pub fn evaluate<K: AsRef<[u8]>>(
         &mut self,
         now: Duration,
@@ -279,7 +284,8 @@ fn watch<'a>(watched: &'a mut BTreeMap<PartitionId, Watch>, partition: &Partitio
     watch
 }
 
-/// Finds the position that divides the weight most evenly, unless one position has more than `share_max` of it.
+/// Finds the position that divides the weight most evenly, unless one position has more than `share_max` of
+/// it.
 fn halve<K: AsRef<[u8]>>(
     partition: &Partition,
     weights: impl IntoIterator<Item = (K, u64)>,

@@ -18,8 +18,8 @@ use table::{Entry, Table};
 
 /// A versioned map from keys to partitions, with no gap and no overlap.
 ///
-/// One authority changes the map, and copies follow it with [`Delta`]s. A lookup takes logarithmic time and does not
-/// allocate. A clone takes linear time.
+/// One authority changes the map, and copies follow it with [`Delta`]s. A lookup takes logarithmic time and
+/// does not allocate. A clone takes linear time.
 ///
 /// ```
 /// use quorate_partition::PartitionMap;
@@ -70,8 +70,8 @@ impl PartitionMap {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] unless the starts ascend from the empty key or slot 0, each partition has 1 to 64 distinct
-    /// replicas, and a hash scheme has 1 to 1,048,576 slots.
+    /// [`Error::Config`] unless the starts ascend from the empty key or slot 0, each partition has 1 to 64
+    /// distinct replicas, and a hash scheme has 1 to 1,048,576 slots.
     pub fn new<R: IntoIterator<Item: Into<NodeId>>>(
         scheme: Scheme,
         partitions: impl IntoIterator<Item = (impl AsRef<[u8]>, R)>,
@@ -118,8 +118,8 @@ impl PartitionMap {
         })
     }
 
-    /// Names the map's cluster, so that it rejects the deltas and plans of another, and a router its redirects. The
-    /// default is cluster 0.
+    /// Names the map's cluster, so that it rejects the deltas and plans of another, and a router its
+    /// redirects. The default is cluster 0.
     #[must_use]
     pub fn with_cluster(self, cluster: ClusterId) -> Self {
         let named =
@@ -169,8 +169,8 @@ impl PartitionMap {
         self.table.iter_from(&[]).map(|entry| &entry.partition)
     }
 
-    /// Iterates in order over the partitions that a scan of `keys` touches. With hash slots, that is all of them. An
-    /// empty or reversed range touches none.
+    /// Iterates in order over the partitions that a scan of `keys` touches. With hash slots, that is all of
+    /// them. An empty or reversed range touches none.
     pub fn scan<K: AsRef<[u8]>, R: RangeBounds<K>>(
         &self,
         keys: R,

@@ -47,7 +47,8 @@ impl fmt::Display for PartitionId {
 pub enum Scheme {
     /// The position is the key, in bytewise order.
     Range,
-    /// The position is the key's slot among this many, as four big-endian bytes. It agrees with [`Slots::slot`].
+    /// The position is the key's slot among this many, as four big-endian bytes. It agrees with
+    /// [`Slots::slot`].
     HashSlots(u32),
 }
 
@@ -116,20 +117,21 @@ impl Partition {
         self.id
     }
 
-    /// The [cluster](crate::PartitionMap::with_cluster) of the partition's map, or 0 if it is unknown. A router refuses a
-    /// redirect with another cluster's descriptor. `==` ignores it.
+    /// The [cluster](crate::PartitionMap::with_cluster) of the partition's map, or 0 if it is unknown. A
+    /// router refuses a redirect with another cluster's descriptor. `==` ignores it.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// Names the cluster. Call it after [`decode`](Self::decode): serde keeps the cluster, but `encode` does not.
+    /// Names the cluster. Call it after [`decode`](Self::decode): serde keeps the cluster, but `encode` does
+    /// not.
     #[must_use]
     pub fn with_cluster(self, cluster: ClusterId) -> Self {
         Self { cluster, ..self }
     }
 
-    /// Grows with each split, merge and replica change. Of two descriptors that contain a key, the one with the higher
-    /// epoch is newer, even if their IDs differ.
+    /// Grows with each split, merge and replica change. Of two descriptors that contain a key, the one with
+    /// the higher epoch is newer, even if their IDs differ.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
@@ -163,13 +165,14 @@ impl Partition {
 
     /// Decides whether a request that was routed with `epoch` may be served under this descriptor.
     ///
-    /// Keep the descriptor with the partition's data, and check atomically with the read or write. In a Raft group,
-    /// check when the command is applied. A former owner then cannot serve the key, however old its map is.
+    /// Keep the descriptor with the partition's data, and check atomically with the read or write. In a Raft
+    /// group, check when the command is applied. A former owner then cannot serve the key, however old its
+    /// map is.
     ///
     /// # Errors
     ///
-    /// [`Redirect::Stale`] if the request's epoch is older or the key is elsewhere. [`Redirect::Unavailable`] if the
-    /// request's epoch is newer, which means that this replica is behind.
+    /// [`Redirect::Stale`] if the request's epoch is older or the key is elsewhere. [`Redirect::Unavailable`]
+    /// if the request's epoch is newer, which means that this replica is behind.
     pub fn check(&self, key: &[u8], epoch: u64) -> Result<(), Redirect> {
         if epoch < self.epoch || !self.contains(key) {
             Err(Redirect::Stale(vec![self.clone()]))

@@ -5,7 +5,8 @@ use quorate_core::{ClusterId, NodeId};
 use crate::codec::{self, Reader, Writer};
 use crate::{Error, PartitionId, PartitionMap, Step};
 
-/// One line of a [`Plan`]. `bytes` is the estimated size of the copy, for throttling and progress; it may be zero.
+/// One line of a [`Plan`]. `bytes` is the estimated size of the copy, for throttling and progress; it may be
+/// zero.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the variants explain their fields")]
@@ -207,7 +208,8 @@ impl Plan {
         Self::new(map, [Operation::Split { partition, at: at.to_vec() }])
     }
 
-    /// Plans a merge, after moving the replicas of `right` to the nodes of `left`. It does not check capacities.
+    /// Plans a merge, after moving the replicas of `right` to the nodes of `left`. It does not check
+    /// capacities.
     ///
     /// # Errors
     ///

@@ -89,7 +89,8 @@ pub enum PlanError {
     /// The data is larger than the cluster.
     #[error("the replicas need {needed} bytes, but the nodes' capacity is {capacity}")]
     Capacity { needed: u128, capacity: u128 },
-    /// No node that may hold the replica has room. Packing is greedy, so a nearly full cluster can cause this.
+    /// No node that may hold the replica has room. Packing is greedy, so a nearly full cluster can cause
+    /// this.
     #[error("no node in a permitted failure domain has the capacity for {bytes} more bytes of {partition}")]
     NoRoom { partition: PartitionId, bytes: u64 },
     /// A pinned partition would have to change.
@@ -104,12 +105,14 @@ pub enum PlanError {
 
 /// The goal of a rebalance: the nodes, the replication factor and the constraints.
 ///
-/// The planner first replaces dead replicas, restores the replication factor, empties draining nodes, and enforces failure domains and
-/// capacities. It then evens out the cost per unit of weight. A partition's cost is the sum of its shares of all bytes
-/// and all load, plus a little for its existence. One number for both keeps the two goals from undoing each other.
+/// The planner first replaces dead replicas, restores the replication factor, empties draining nodes, and
+/// enforces failure domains and capacities. It then evens out the cost per unit of weight. A partition's cost
+/// is the sum of its shares of all bytes and all load, plus a little for its existence. One number for both
+/// keeps the two goals from undoing each other.
 ///
-/// If all partitions have the same [`Usage`] and no capacity is reached, the result is the best possible balance, in the
-/// fewest moves. Otherwise it is a local optimum. In both cases, planning again for the result gives an empty plan.
+/// If all partitions have the same [`Usage`] and no capacity is reached, the result is the best possible
+/// balance, in the fewest moves. Otherwise it is a local optimum. In both cases, planning again for the
+/// result gives an empty plan.
 #[doc(alias("rebalance", "allocator", "placement"))]
 #[derive(Clone, Debug)]
 pub struct Planner {
@@ -171,38 +174,41 @@ impl Planner {
         Self { domain, ..self }
     }
 
-    /// Limits a partition's replicas in one failure domain. By default the limit is the lowest that the nodes allow, and
-    /// a partition with more replicas than there are domains uses each domain.
+    /// Limits a partition's replicas in one failure domain. By default the limit is the lowest that the nodes
+    /// allow, and a partition with more replicas than there are domains uses each domain.
     #[must_use]
     pub fn replicas_per_domain_max(self, limit: usize) -> Self {
         Self { per_domain_max: Some(limit), ..self }
     }
 
-    /// Sets the relative difference between two nodes that is not worth a move, from 0 to 1. The default is 0.05.
+    /// Sets the relative difference between two nodes that is not worth a move, from 0 to 1. The default is
+    /// 0.05.
     ///
-    /// It keeps noise in the measurements from causing moves. It is ignored if all partitions have the same usage.
+    /// It keeps noise in the measurements from causing moves. It is ignored if all partitions have the same
+    /// usage.
     #[must_use]
     pub fn tolerance(self, tolerance: f64) -> Self {
         Self { tolerance, ..self }
     }
 
-    /// Sets the differences between two nodes that are too small to matter. A measure counts less as the cluster's total
-    /// approaches them, so that a nearly idle or empty cluster is not rebalanced. The default is 1 KiB and a load of 100,
-    /// which suits requests a second.
+    /// Sets the differences between two nodes that are too small to matter. A measure counts less as the
+    /// cluster's total approaches them, so that a nearly idle or empty cluster is not rebalanced. The default
+    /// is 1 KiB and a load of 100, which suits requests a second.
     #[must_use]
     pub fn negligible(self, negligible: Usage) -> Self {
         Self { negligible, ..self }
     }
 
-    /// Leaves these partitions as they are, even if they need a repair. Use it for [`Catalog::stuck`](crate::Catalog::stuck).
+    /// Leaves these partitions as they are, even if they need a repair. Use it for
+    /// [`Catalog::stuck`](crate::Catalog::stuck).
     #[must_use]
     pub fn skip(mut self, partitions: impl IntoIterator<Item = PartitionId>) -> Self {
         self.skipped.extend(partitions);
         self
     }
 
-    /// Sets whether a partition can change only while a majority of its replicas answers, as with Raft. Otherwise one is
-    /// enough. The default is `true`.
+    /// Sets whether a partition can change only while a majority of its replicas answers, as with Raft.
+    /// Otherwise one is enough. The default is `true`.
     #[must_use]
     pub fn needs_majority(self, needs_majority: bool) -> Self {
         Self { needs_majority, ..self }
@@ -215,8 +221,8 @@ impl Planner {
         Self { balance_leaders, ..self }
     }
 
-    /// Plans all that can be done towards the goal, and lists the constraints that stay unmet. The partitions with the
-    /// fewest sound replicas come first. The same inputs give the same result.
+    /// Plans all that can be done towards the goal, and lists the constraints that stay unmet. The partitions
+    /// with the fewest sound replicas come first. The same inputs give the same result.
     ///
     /// # Errors
     ///

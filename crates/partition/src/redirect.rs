@@ -8,8 +8,8 @@ use crate::{Error, Partition};
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Redirect {
-    /// The route is out of date. Holds the descriptors that the node knows, such as both halves of a split, or none if
-    /// the node no longer has the partition.
+    /// The route is out of date. Holds the descriptors that the node knows, such as both halves of a split,
+    /// or none if the node no longer has the partition.
     #[error("request not executed: its route is out of date")]
     Stale(Vec<Partition>),
     /// Another replica serves the partition. Holds that replica if it is known.

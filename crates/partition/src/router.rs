@@ -62,7 +62,8 @@ impl MapSource for watch::Receiver<PartitionMap> {
 )]
 #[non_exhaustive]
 pub struct Config {
-    /// How many redirects one call follows before it fails. The default of 16 outlasts an election of about 3 s.
+    /// How many redirects one call follows before it fails. The default of 16 outlasts an election of about 3
+    /// s.
     pub redirects_max: u32,
     /// The first delay after a redirect that names no better route. It doubles each time. Default: 5 ms.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
@@ -70,14 +71,15 @@ pub struct Config {
     /// The longest such delay. Default: 500 ms.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub backoff_max: Duration,
-    /// The shortest time between two fetches. More protects the source, and less ends redirects sooner. Default: 10 ms.
+    /// The shortest time between two fetches. More protects the source, and less ends redirects sooner.
+    /// Default: 10 ms.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub refresh_interval_min: Duration,
     /// How long a fetch may take. Default: 2 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub refresh_timeout: Duration,
-    /// How long calls avoid a node that has failed a request. One call then waits up to `backoff_max` for a new map, and
-    /// tries the node again. Default: 5 s.
+    /// How long calls avoid a node that has failed a request. One call then waits up to `backoff_max` for a
+    /// new map, and tries the node again. Default: 5 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub avoid_for: Duration,
     /// Seeds the jitter. Give each process its own seed. Default: 0.
@@ -185,14 +187,16 @@ impl<S: MapSource> Router<S> {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] if `backoff_min` or `refresh_timeout` is zero, or `backoff_max` is below `backoff_min`.
+    /// [`Error::Config`] if `backoff_min` or `refresh_timeout` is zero, or `backoff_max` is below
+    /// `backoff_min`.
     pub fn new(map: PartitionMap, source: S, config: Config) -> Result<Self, Error> {
         config.validate()?;
         let cache = Mutex::new(Cache::new(map, &config));
         Ok(Self(Arc::new(Shared { source, config, cache, fetch_ended: Notify::new() })))
     }
 
-    /// The cached map. Redirects can make routes newer than it, so [`refresh`](Self::refresh) before you list it.
+    /// The cached map. Redirects can make routes newer than it, so [`refresh`](Self::refresh) before you list
+    /// it.
     pub fn map(&self) -> Arc<PartitionMap> {
         self.cache().map.clone()
     }
@@ -204,12 +208,14 @@ impl<S: MapSource> Router<S> {
 
     /// Calls `send` with the key's route, and again with a better route after each [`Redirect`].
     ///
-    /// `send` must bound its own wait. It returns a redirect only if the request was certainly not executed. To scan
-    /// key ranges, call with a cursor, and continue from the [`end`](Partition::end) of the route that was served.
+    /// `send` must bound its own wait. It returns a redirect only if the request was certainly not executed.
+    /// To scan key ranges, call with a cursor, and continue from the [`end`](Partition::end) of the route
+    /// that was served.
     ///
-    /// After an error or [`Redirect::Unavailable`], calls for all partitions [avoid](Config::avoid_for) the node, unless a
-    /// replica names it as the leader. A call that has no other replica first waits up to `backoff_max` for a new map.
-    /// Dropping the future drops the attempt in flight, which counts as an error.
+    /// After an error or [`Redirect::Unavailable`], calls for all partitions [avoid](Config::avoid_for) the
+    /// node, unless a replica names it as the leader. A call that has no other replica first waits up to
+    /// `backoff_max` for a new map. Dropping the future drops the attempt in flight, which counts as an
+    /// error.
     ///
     /// # Errors
     ///
@@ -287,9 +293,11 @@ impl<S: MapSource> Router<S> {
         }
     }
 
-    /// Fetches the changes to the map. Concurrent callers share one fetch, which may have started before the call.
+    /// Fetches the changes to the map. Concurrent callers share one fetch, which may have started before the
+    /// call.
     ///
-    /// If the fetching caller is dropped, a waiting one takes over. If it is no longer polled, that happens within 30 ms.
+    /// If the fetching caller is dropped, a waiting one takes over. If it is no longer polled, that happens
+    /// within 30 ms.
     ///
     /// # Errors
     ///

@@ -42,7 +42,8 @@ fn samples() -> [Vec<u8>; 7] {
     ]
 }
 
-/// The encodings that need version 2. The catalog has a stuck split from an earlier plan, and an overtaken one.
+/// The encodings that need version 2. The catalog has a stuck split from an earlier plan, and an overtaken
+/// one.
 fn extended_samples() -> [Vec<u8>; 4] {
     let mut catalog = Catalog::new(map_on([[1, 2]; 4]).with_cluster(7.into()));
     let apply = |catalog: &mut Catalog, change: &[u8]| {

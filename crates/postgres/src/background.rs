@@ -70,7 +70,8 @@ async fn clean(database: &Database, publisher: &Publisher<Status, Event>) {
     }
 }
 
-/// Whether the server answers, and all of the pool's connections are in use. That counts as a failure once calls time out.
+/// Whether the server answers, and all of the pool's connections are in use. That counts as a failure once
+/// calls time out.
 async fn is_only_busy(database: &Database) -> bool {
     let pool = &database.connections.pool;
     let deadline = Instant::now() + CHECK_TIMEOUT;
@@ -110,7 +111,8 @@ fn report(publisher: &Publisher<Status, Event>, error: Option<Error>) {
     }
 }
 
-/// Sends and receives notifications. It has a connection of its own, so that it takes none from the user's pool.
+/// Sends and receives notifications. It has a connection of its own, so that it takes none from the user's
+/// pool.
 async fn listen(database: &Database, publisher: &Publisher<Status, Event>) {
     let set = |is_listening| {
         publisher

@@ -98,7 +98,8 @@ async fn drain<C: Batched>(database: Arc<Database>, queues: Arc<Queues<C>>, key:
     }
 }
 
-/// A batch that meets a lock goes on in halves, beside the next batches, until only the calls that it concerns wait for it.
+/// A batch that meets a lock goes on in halves, beside the next batches, until only the calls that it
+/// concerns wait for it.
 fn run<C: Batched>(
     database: Arc<Database>,
     key: C::Key,

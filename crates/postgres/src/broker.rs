@@ -263,7 +263,8 @@ fn time(micros: i64) -> SystemTime {
     SystemTime::UNIX_EPOCH + duration(micros)
 }
 
-/// Where a consumer has worked before, a refusal may pass, as while a restore has yet to grant privileges. A worker must not stop.
+/// Where a consumer has worked before, a refusal may pass, as while a restore has yet to grant privileges. A
+/// worker must not stop.
 fn passing(error: Error) -> Error {
     match error {
         Error::Refused(source) => Error::Unavailable { outcome: Outcome::NotDone, source },

@@ -13,18 +13,19 @@ use quorate_core::{Checkable, InvalidConfig};
 )]
 #[non_exhaustive]
 pub struct Config {
-    /// The schema for the tables, which holds nothing else: 1 to 63 ASCII letters, digits, `-` and `_`. Default `quorate`.
+    /// The schema for the tables, which holds nothing else: 1 to 63 ASCII letters, digits, `-` and `_`.
+    /// Default `quorate`.
     pub schema: String,
-    /// How long a call may take, with its waits for a connection, a lock or a restarting server: 100 ms to an hour.
-    /// A call that was queued behind a batch can take twice as long. Default 30 s.
+    /// How long a call may take, with its waits for a connection, a lock or a restarting server: 100 ms to an
+    /// hour. A call that was queued behind a batch can take twice as long. Default 30 s.
     #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub timeout: Duration,
-    /// How often an idle consumer looks for messages: 10 ms to a minute. Retries and delayed messages are up to this late,
-    /// and so are all messages without notifications. Default 500 ms.
+    /// How often an idle consumer looks for messages: 10 ms to a minute. Retries and delayed messages are up
+    /// to this late, and so are all messages without notifications. Default 500 ms.
     #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub poll_interval: Duration,
-    /// Whether to wake other processes with `NOTIFY`, and to `LISTEN` on one more connection. Turn it off behind a
-    /// transaction pooler, which delivers no notifications. Default on.
+    /// Whether to wake other processes with `NOTIFY`, and to `LISTEN` on one more connection. Turn it off
+    /// behind a transaction pooler, which delivers no notifications. Default on.
     pub notify: bool,
 }
 

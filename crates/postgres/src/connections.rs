@@ -1,4 +1,5 @@
-//! Takes connections from the user's pool, so that one that has gone silent holds up neither a call nor the pool for long.
+//! Takes connections from the user's pool, so that one that has gone silent holds up neither a call nor the
+//! pool for long.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -12,8 +13,8 @@ use tokio::time::{sleep, timeout};
 
 pub(crate) struct Connections {
     pub(crate) pool: PgPool,
-    /// One more connection for settlements, which is opened only if the pool is exhausted. The handlers that hold the pool's
-    /// connections depend on their leases.
+    /// One more connection for settlements, which is opened only if the pool is exhausted. The handlers that
+    /// hold the pool's connections depend on their leases.
     reserve: PgPool,
     /// Keeps the inquiries about connections that do not answer to one connection at a time.
     inquiries: Arc<Mutex<()>>,
@@ -29,7 +30,8 @@ pub(crate) struct Connection {
     transaction: Option<TransactionId>,
 }
 
-/// Names a transaction in `pg_stat_activity`. The process alone would not, because a pooler gives it to other clients.
+/// Names a transaction in `pg_stat_activity`. The process alone would not, because a pooler gives it to other
+/// clients.
 #[derive(Clone, Copy)]
 struct TransactionId {
     process: i32,
@@ -76,8 +78,8 @@ impl Connections {
         })
     }
 
-    /// Closes a connection to a read-only server, and the idle ones, which probably lead there too. After a failover, new
-    /// connections reach the new primary.
+    /// Closes a connection to a read-only server, and the idle ones, which probably lead there too. After a
+    /// failover, new connections reach the new primary.
     pub(crate) fn reconnect(&self, mut read_only: Connection) {
         read_only.must_close = true;
         for pool in [&self.pool, &self.reserve] {
@@ -114,10 +116,12 @@ impl Connection {
         Ok(transaction)
     }
 
-    /// Opens a transaction that is ended on the server if this connection is dropped during a statement. Closing the socket would
-    /// not end the statement. Call [`begin`](Self::begin) next, with the transaction's settings as its statement.
+    /// Opens a transaction that is ended on the server if this connection is dropped during a statement.
+    /// Closing the socket would not end the statement. Call [`begin`](Self::begin) next, with the
+    /// transaction's settings as its statement.
     pub(crate) async fn open_transaction(&mut self) -> sqlx::Result<Defaults> {
-        // A query rules out `SET TRANSACTION`, so it has a transaction of its own. The chained one starts at this message's time.
+        // A query rules out `SET TRANSACTION`, so it has a transaction of its own. The chained one starts at
+        // this message's time.
         let script = "
             BEGIN;
             SELECT pg_backend_pid() AS process,
@@ -158,8 +162,9 @@ impl Drop for Connection {
     }
 }
 
-/// Ends the `transaction` of a connection that does not answer, and returns when the connection may be closed. A commit that waits
-/// for a standby would not notice that, so replacing its connection again and again would use up the server's.
+/// Ends the `transaction` of a connection that does not answer, and returns when the connection may be
+/// closed. A commit that waits for a standby would not notice that, so replacing its connection again and
+/// again would use up the server's.
 async fn until_abandoned(
     options: Arc<PgConnectOptions>,
     inquiries: Arc<Mutex<()>>,

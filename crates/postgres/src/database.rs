@@ -1,7 +1,8 @@
 //! Runs statements and transactions on the user's pool.
 //!
-//! Each call is an explicit transaction of unnamed statements, and sets nothing that outlasts it. So it works behind a
-//! transaction pooler and under any default isolation level, and only a failed `COMMIT` has an unknown outcome.
+//! Each call is an explicit transaction of unnamed statements, and sets nothing that outlasts it. So it works
+//! behind a transaction pooler and under any default isolation level, and only a failed `COMMIT` has an
+//! unknown outcome.
 
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,7 +42,8 @@ pub(crate) enum Retry {
     Always,
     /// It is repeated if it did not commit.
     IfNotDone,
-    /// The same, but it waits only briefly for a lock, and then fails. For a batch, which one item must not hold up.
+    /// The same, but it waits only briefly for a lock, and then fails. For a batch, which one item must not
+    /// hold up.
     UnlessLocked,
     /// As `IfNotDone`, and it leaves the queue for a lock every so often, so that others can pass.
     Politely,
@@ -54,7 +56,8 @@ pub(crate) struct Options {
     pub(crate) retry: Retry,
     pub(crate) deadline: Instant,
     pub(crate) lock_timeout: Duration,
-    /// The server ends the transaction if this process is silent in it for that long, so that its locks do not last.
+    /// The server ends the transaction if this process is silent in it for that long, so that its locks do
+    /// not last.
     pub(crate) idle_timeout: Duration,
     pub(crate) may_use_reserve: bool,
 }
@@ -100,7 +103,8 @@ impl Database {
         Self { connections, config, signals, waiters, has_connected: false.into(), is_closed: false.into() }
     }
 
-    /// A statement in which `@.` stands for the schema. Only its checked name and numbers are ever put into SQL text.
+    /// A statement in which `@.` stands for the schema. Only its checked name and numbers are ever put into
+    /// SQL text.
     pub(crate) fn query(&self, sql: &str) -> Query {
         sqlx::query(AssertSqlSafe(self.qualify(sql))).persistent(false)
     }
@@ -150,8 +154,8 @@ impl Database {
         self.with_retries(options, || self.attempt(options, &work)).await
     }
 
-    /// Runs a statement without parameters as a transaction of its own. The server commits it without a further message, so
-    /// no lock waits for this process.
+    /// Runs a statement without parameters as a transaction of its own. The server commits it without a
+    /// further message, so no lock waits for this process.
     pub(crate) async fn execute(&self, options: Options, sql: &str) -> Result<Vec<PgRow>, Error> {
         let attempt = || async {
             let mut connection = self.acquire(options).await?;
@@ -321,7 +325,8 @@ impl Options {
     }
 }
 
-/// Runs a call in a task, so that a caller that is not polled keeps no connection and no lock. Dropping the future aborts it.
+/// Runs a call in a task, so that a caller that is not polled keeps no connection and no lock. Dropping the
+/// future aborts it.
 pub(crate) async fn in_task<T: Send + 'static, E: From<Error> + Send + 'static>(
     call: impl Future<Output = Result<T, E>> + Send + 'static,
 ) -> Result<T, E> {

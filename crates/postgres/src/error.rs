@@ -11,7 +11,8 @@ pub enum Error {
     /// A setting is out of range.
     #[error(transparent)]
     Config(#[from] InvalidConfig),
-    /// The schema holds other tables, or has a newer version that this release cannot use. Nothing was changed.
+    /// The schema holds other tables, or has a newer version that this release cannot use. Nothing was
+    /// changed.
     #[error("cannot use schema {schema:?}: {reason}")]
     #[non_exhaustive]
     Schema {
@@ -29,8 +30,8 @@ pub enum Error {
         /// The server's error.
         source: Arc<sqlx::Error>,
     },
-    /// The server could not be reached, did not answer in time, or asked for a retry. A connection that is lost during a
-    /// commit leaves the outcome unknown.
+    /// The server could not be reached, did not answer in time, or asked for a retry. A connection that is
+    /// lost during a commit leaves the outcome unknown.
     #[error("PostgreSQL did not complete the call (outcome: {outcome}): {source}")]
     #[non_exhaustive]
     Unavailable {
@@ -53,7 +54,8 @@ impl Error {
         if let Self::Unavailable { outcome, .. } = self { *outcome } else { Outcome::NotDone }
     }
 
-    /// The server's five-character error code, if it sent one. After `40001` or `40P01`, repeat your transaction.
+    /// The server's five-character error code, if it sent one. After `40001` or `40P01`, repeat your
+    /// transaction.
     #[doc(alias = "SQLSTATE")]
     pub fn code(&self) -> Option<String> {
         let (Self::Permission { source, .. } | Self::Unavailable { source, .. } | Self::Refused(source)) =
@@ -81,7 +83,8 @@ impl Error {
             | sqlx::Error::PoolTimedOut => true,
             _ => false,
         };
-        // 25006 is a standby, which a failover may promote. A failed write of the commit record can still leave it on disk.
+        // 25006 is a standby, which a failover may promote. A failed write of the commit record can still
+        // leave it on disk.
         let is_passing =
             ["40", "53", "55P03", "57", "25006", "25P03"].iter().any(|class| code.starts_with(class));
         let outcome = if is_commit && (is_lost || code.starts_with("53")) {

@@ -1,7 +1,8 @@
 //! Takes a lock that other transactions share all the time.
 //!
-//! A transaction that queues for it stops those that come later, for as long as the current holders need. So after a brief try, a
-//! call first waits outside the queue until those have ended, which also shows how long it must queue.
+//! A transaction that queues for it stops those that come later, for as long as the current holders need. So
+//! after a brief try, a call first waits outside the queue until those have ended, which also shows how long
+//! it must queue.
 
 use std::time::Duration;
 

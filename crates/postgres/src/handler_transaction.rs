@@ -15,7 +15,8 @@ pub(crate) struct Opened {
     defaults: Defaults,
 }
 
-/// Waits for a connection to a server that accepts writes. The worker limits this wait, and keeps the lease meanwhile.
+/// Waits for a connection to a server that accepts writes. The worker limits this wait, and keeps the lease
+/// meanwhile.
 pub(crate) async fn open(database: &Database) -> Result<Opened, Error> {
     loop {
         match database.acquire(database.options(Retry::Never)).await {
@@ -35,7 +36,8 @@ pub(crate) async fn open(database: &Database) -> Result<Opened, Error> {
 }
 
 impl Opened {
-    /// Limits each statement, and each pause between two, to `time_left`. The limits hold even if this process vanishes.
+    /// Limits each statement, and each pause between two, to `time_left`. The limits hold even if this
+    /// process vanishes.
     pub(crate) async fn begin(&mut self, time_left: Duration) -> sqlx::Result<Transaction<'_, Postgres>> {
         let statement_timeout = limit_ms(time_left, self.defaults.statement_timeout_ms);
         let idle_timeout = limit_ms(time_left, self.defaults.idle_timeout_ms);

@@ -10,7 +10,8 @@ use crate::database::{Abort, Retry, in_task, signed};
 
 /// An idempotent consumer: it records a message's ID in the same transaction as the message's effect.
 ///
-/// Use it for messages from another broker, or that may be published twice. Otherwise [`Postgres::transactional`] is simpler.
+/// Use it for messages from another broker, or that may be published twice. Otherwise
+/// [`Postgres::transactional`] is simpler.
 ///
 /// ```no_run
 /// use quorate_postgres::sqlx::{self, PgPool};
@@ -37,7 +38,8 @@ impl Inbox {
         Self { postgres: postgres.clone(), name: name.to_owned() }
     }
 
-    /// Records the ID in your transaction, and returns whether it is new. It waits for another transaction that has claimed it.
+    /// Records the ID in your transaction, and returns whether it is new. It waits for another transaction
+    /// that has claimed it.
     ///
     /// # Errors
     ///
@@ -57,8 +59,8 @@ impl Inbox {
 
     /// Forgets the IDs that are at least `age` old by the server's clock, and returns their number.
     ///
-    /// A forgotten message is processed again if it comes back. Choose an age above the longest time that a message can spend
-    /// in the broker, including its dead-letter queue.
+    /// A forgotten message is processed again if it comes back. Choose an age above the longest time that a
+    /// message can spend in the broker, including its dead-letter queue.
     ///
     /// # Errors
     ///
@@ -92,7 +94,8 @@ impl Inbox {
     }
 }
 
-/// Looks at the 10,000 IDs after `$3`. It returns how many it has deleted, and the last one unless it has reached the end.
+/// Looks at the 10,000 IDs after `$3`. It returns how many it has deleted, and the last one unless it has
+/// reached the end.
 const PRUNE_PART: &str = "
     WITH part AS (SELECT ctid, id, received_at FROM @.inbox WHERE name = sha256($1) AND id > $3 ORDER BY id LIMIT 10000),
     removed AS (DELETE FROM @.inbox WHERE ctid = ANY (ARRAY(SELECT ctid FROM part WHERE received_at <= (SELECT @.now_us()) - $2)) RETURNING 1)

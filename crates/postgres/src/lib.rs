@@ -7,7 +7,8 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 pub mod handle {
-    //! Monitoring and stopping a [`Postgres`](crate::Postgres), with the traits that all quorate crates share.
+    //! Monitoring and stopping a [`Postgres`](crate::Postgres), with the traits that all quorate crates
+    //! share.
 
     #[doc(no_inline)]
     pub use quorate_messaging::handle::{

@@ -22,13 +22,14 @@ use crate::{Config, Error, broker, handler_transaction, migrate, store};
 
 /// A schema of queues and events in a PostgreSQL database. Clones share it. See the [example](crate#example).
 ///
-/// A background task lives as long as any clone, broker or event store. As a [`Handle`], it is healthy while the server
-/// answers a check every 2 s. After a shutdown, calls fail as closed, and the pool stays open.
+/// A background task lives as long as any clone, broker or event store. As a [`Handle`], it is healthy while
+/// the server answers a check every 2 s. After a shutdown, calls fail as closed, and the pool stays open.
 ///
 /// # Your own transactions
 ///
-/// The methods that take a connection run in its current transaction, at any isolation level, and take effect when that
-/// commits. After an error that has an [`Error`] as its source, roll the transaction back. After other errors it can go on.
+/// The methods that take a connection run in its current transaction, at any isolation level, and take effect
+/// when that commits. After an error that has an [`Error`] as its source, roll the transaction back. After
+/// other errors it can go on.
 #[derive(Clone)]
 pub struct Postgres(Arc<Shared>);
 
@@ -87,8 +88,8 @@ impl Postgres {
         EventStore::new(store::PgStore::new(self.clone()))
     }
 
-    /// Publishes a message in your transaction. A rollback leaves no message and no ID, but a gap in the sequence numbers.
-    /// For a queue, pass `queue.topic()`.
+    /// Publishes a message in your transaction. A rollback leaves no message and no ID, but a gap in the
+    /// sequence numbers. For a queue, pass `queue.topic()`.
     ///
     /// # Errors
     ///
@@ -119,15 +120,17 @@ impl Postgres {
             .await
     }
 
-    /// Acknowledges a delivery in your transaction, so that its effects there happen exactly once. No other consumer gets the
-    /// message while the transaction is open. After a rollback, nack the delivery or let its lease end.
+    /// Acknowledges a delivery in your transaction, so that its effects there happen exactly once. No other
+    /// consumer gets the message while the transaction is open. After a rollback, nack the delivery or let
+    /// its lease end.
     ///
-    /// Above `READ COMMITTED`, begin the transaction after you receive the delivery. A lease that has run out then still counts, unless the
-    /// message was delivered again.
+    /// Above `READ COMMITTED`, begin the transaction after you receive the delivery. A lease that has run out
+    /// then still counts, unless the message was delivered again.
     ///
     /// # Errors
     ///
-    /// `LeaseLost` if another consumer may have the message: roll back. `Invalid` for a delivery from another broker.
+    /// `LeaseLost` if another consumer may have the message: roll back. `Invalid` for a delivery from another
+    /// broker.
     pub async fn ack<T>(
         &self,
         transaction: &mut PgConnection,
@@ -136,15 +139,17 @@ impl Postgres {
         broker::ack_in(self.database(), transaction, &delivery.lease().receipt).await
     }
 
-    /// Makes a handler for a `Worker` that runs in a transaction, which also acknowledges the message. So its effects in this database
-    /// happen exactly once. A failure rolls the transaction back, and the message is retried as usual.
+    /// Makes a handler for a `Worker` that runs in a transaction, which also acknowledges the message. So its
+    /// effects in this database happen exactly once. A failure rolls the transaction back, and the message is
+    /// retried as usual.
     ///
-    /// Each running handler holds a connection of the pool. The transaction has the connection's default isolation level, unless the
-    /// handler starts with `SET TRANSACTION`. See the [example](crate#example).
+    /// Each running handler holds a connection of the pool. The transaction has the connection's default
+    /// isolation level, unless the handler starts with `SET TRANSACTION`. See the [example](crate#example).
     ///
     /// The server enforces the worker's `handler_timeout` too, as the transaction's `statement_timeout` and
-    /// `idle_in_transaction_session_timeout`, unless yours are shorter. If a statement still runs 2 s after its handler was
-    /// cancelled, its session is terminated. So the locks of a failed attempt do not outlast it for long.
+    /// `idle_in_transaction_session_timeout`, unless yours are shorter. If a statement still runs 2 s after
+    /// its handler was cancelled, its session is terminated. So the locks of a failed attempt do not outlast
+    /// it for long.
     #[doc(alias("exactly-once", "transactional worker"))]
     pub fn transactional<T: Send + 'static, H>(
         &self,
@@ -184,10 +189,11 @@ impl Postgres {
         }
     }
 
-    /// Runs a command in your transaction, with the repository's settings. It sees the transaction's earlier events, and needs no other
-    /// connection.
+    /// Runs a command in your transaction, with the repository's settings. It sees the transaction's earlier
+    /// events, and needs no other connection.
     ///
-    /// The events get their position after the commit, so the result's is 0. To wait for a view then, use `EventStore::head`.
+    /// The events get their position after the commit, so the result's is 0. To wait for a view then, use
+    /// `EventStore::head`.
     ///
     /// # Errors
     ///
@@ -225,8 +231,8 @@ impl Postgres {
         .await
     }
 
-    /// Appends events in your transaction, and returns the stream's new version. They get their position after the commit, so
-    /// projections see them however late that is.
+    /// Appends events in your transaction, and returns the stream's new version. They get their position
+    /// after the commit, so projections see them however late that is.
     ///
     /// # Errors
     ///
@@ -242,13 +248,13 @@ impl Postgres {
         store::append_in(self.database(), transaction, &commit).await.map(|()| commit.version())
     }
 
-    /// Commits your transaction within the timeout. Unlike sqlx's error, this one says whether it may have committed. For a
-    /// nested transaction, it only releases the savepoint.
+    /// Commits your transaction within the timeout. Unlike sqlx's error, this one says whether it may have
+    /// committed. For a nested transaction, it only releases the savepoint.
     ///
     /// # Errors
     ///
-    /// [`Error::Unavailable`] or [`Error::Refused`], also if an earlier statement has failed, which a plain `COMMIT` would not
-    /// report.
+    /// [`Error::Unavailable`] or [`Error::Refused`], also if an earlier statement has failed, which a plain
+    /// `COMMIT` would not report.
     pub async fn commit(&self, mut transaction: sqlx::Transaction<'_, sqlx::Postgres>) -> Result<(), Error> {
         let deadline = Instant::now() + self.database().config.timeout;
         let checked =

@@ -34,7 +34,8 @@ impl Signals {
             .for_each(|(_, sender)| sender.send_replace(()));
     }
 
-    /// Wakes the readers of all processes, after a commit. Transactions with a `NOTIFY` of their own would commit one at a time.
+    /// Wakes the readers of all processes, after a commit. Transactions with a `NOTIFY` of their own would
+    /// commit one at a time.
     pub(crate) fn announce(&self, signal: i32) {
         self.wake(Some(signal));
         let (signals, latest) = &mut *lock(&self.unsent);

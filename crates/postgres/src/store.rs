@@ -97,7 +97,8 @@ impl PgStore {
 
     /// Includes the commits without a position.
     async fn read_page(&self, stream: &StreamId, from: u64, limit: usize) -> Result<Vec<Commit>, Error> {
-        // Only the index by stream has the subquery's order. With equalities, a large stream would be sought among all commits.
+        // Only the index by stream has the subquery's order. With equalities, a large stream would be sought
+        // among all commits.
         let statement = "
             SELECT position, expected_version, body FROM @.commits WHERE aggregate = $1 AND id = $2 AND expected_version >= coalesce((
               SELECT CASE WHEN (aggregate, id) = ($1, $2) THEN version END FROM @.commits

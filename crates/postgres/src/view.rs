@@ -18,8 +18,8 @@ use crate::exclusive::Lock;
 
 /// A read model whose checkpoint is stored in the same transaction as its rows. Clones are cheap.
 ///
-/// Each commit changes the view once, even across crashes or with projectors in several processes. The events can come from
-/// any event store.
+/// Each commit changes the view once, even across crashes or with projectors in several processes. The events
+/// can come from any event store.
 ///
 /// ```no_run
 /// use std::time::Duration;
@@ -73,15 +73,17 @@ type Handler = Arc<dyn for<'a> Fn(&'a mut PgConnection, &'a Commit) -> Handled<'
 impl View {
     /// A view with no handlers. `name` identifies its checkpoint.
     ///
-    /// `schema` is SQL that leaves the view's tables empty, usually `DROP TABLE IF EXISTS` and `CREATE TABLE`. It runs when the
-    /// view is first used and on each rebuild, under the connection's own search path.
+    /// `schema` is SQL that leaves the view's tables empty, usually `DROP TABLE IF EXISTS` and
+    /// `CREATE TABLE`. It runs when the view is first used and on each rebuild, under the connection's own
+    /// search path.
     pub fn new(postgres: &Postgres, name: &str, schema: &str) -> Self {
         Self { postgres: postgres.clone(), name: name.into(), schema: schema.into(), handlers: Vec::new() }
     }
 
     /// Adds a handler for the events of one kind of aggregate. Events without a handler are skipped.
     ///
-    /// An error rolls back the batch, which is then tried again. So a handler must change nothing but the database.
+    /// An error rolls back the batch, which is then tried again. So a handler must change nothing but the
+    /// database.
     #[must_use]
     pub fn on<A: Aggregate>(
         mut self,
@@ -103,7 +105,8 @@ impl View {
         self
     }
 
-    /// Adds a handler that deletes the rows of an [erased](quorate_cqrs::EventStore::erase) aggregate of one kind.
+    /// Adds a handler that deletes the rows of an [erased](quorate_cqrs::EventStore::erase) aggregate of one
+    /// kind.
     #[must_use]
     pub fn on_erasure<A: Aggregate>(
         mut self,
@@ -119,10 +122,10 @@ impl View {
         self
     }
 
-    /// Waits until the view includes the commit at `position`, and returns a read-only transaction on a snapshot that does.
-    /// Position 0 accepts any state. The projector may be in another process. Drop the transaction after your queries:
-    /// the server ends it if it is idle, or one query runs, for [`Config::timeout`](crate::Config::timeout). A rebuild of any
-    /// view waits for it.
+    /// Waits until the view includes the commit at `position`, and returns a read-only transaction on a
+    /// snapshot that does. Position 0 accepts any state. The projector may be in another process. Drop the
+    /// transaction after your queries: the server ends it if it is idle, or one query runs, for
+    /// [`Config::timeout`](crate::Config::timeout). A rebuild of any view waits for it.
     ///
     /// # Errors
     ///
@@ -156,7 +159,8 @@ impl View {
         }
     }
 
-    /// Takes a snapshot, and returns its position. It is dropped after `patience`, unless the caller has taken it out.
+    /// Takes a snapshot, and returns its position. It is dropped after `patience`, unless the caller has
+    /// taken it out.
     async fn snapshot(
         &self,
         patience: Duration,
@@ -165,7 +169,8 @@ impl View {
         let mut snapshot = database
             .begin("ISOLATION LEVEL REPEATABLE READ READ ONLY", database.options(Retry::Never))
             .await?;
-        // A table that a rebuild creates or truncates would look empty to the snapshot. `LOCK` comes before that is taken.
+        // A table that a rebuild creates or truncates would look empty to the snapshot. `LOCK` comes before
+        // that is taken.
         let load = async {
             database.query("LOCK @.checkpoints IN ACCESS SHARE MODE").execute(&mut *snapshot).await?;
             self.load(&mut snapshot, "").await
@@ -238,7 +243,8 @@ impl View {
                         handler(scope.sql(), commit).await?;
                     }
                 }
-                // This comes last, so it fails if a handler has ignored an error that aborted the transaction.
+                // This comes last, so it fails if a handler has ignored an error that aborted the
+                // transaction.
                 let save = view
                     .database()
                     .query("UPDATE @.checkpoints SET position = $2, commit_id = $3 WHERE name = $1");

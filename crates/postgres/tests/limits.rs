@@ -274,7 +274,8 @@ async fn an_old_snapshot_gives_a_full_topic_no_credit() {
     assert!(matches!(topic.publish(Message::new(1)).await, Err(Error::Full { .. })));
 }
 
-/// Adds messages of `size` bytes to the first topic. With `is_needed`, its first group has yet to receive them.
+/// Adds messages of `size` bytes to the first topic. With `is_needed`, its first group has yet to receive
+/// them.
 async fn fill(pool: &PgPool, messages: i32, size: i32, is_needed: bool) {
     let fill = "
         WITH m AS (

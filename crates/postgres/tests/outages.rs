@@ -104,8 +104,8 @@ async fn it_conforms_while_the_server_is_killed_and_reports_an_outage() {
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
-/// Kills the server while leases run and calls are in their transactions. None is in its commit, because the suite takes an
-/// unknown outcome for a failure.
+/// Kills the server while leases run and calls are in their transactions. None is in its commit, because the
+/// suite takes an unknown outcome for a failure.
 async fn crash_between_commits(server: &Arc<Server>) {
     let pool = PgPool::connect(&server.url()).await.unwrap();
     while count(&pool, "SELECT count(*) FROM quorate.deliveries WHERE attempt > 0").await == 0 {}
@@ -123,7 +123,8 @@ async fn crash_between_commits(server: &Arc<Server>) {
     crash(server).await;
 }
 
-/// Forwards to the server. While `armed`, it drops the answer to the next commit of a transaction that has sent `marker`.
+/// Forwards to the server. While `armed`, it drops the answer to the next commit of a transaction that has
+/// sent `marker`.
 async fn proxy(port: u16, marker: &'static str, armed: Arc<AtomicBool>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let own = listener.local_addr().unwrap().port();

@@ -10,7 +10,8 @@
 //!
 //! <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 
-// Rustdoc lists the methods of `Cluster` in the order of these modules. The blank lines keep rustfmt from sorting them.
+// Rustdoc lists the methods of `Cluster` in the order of these modules. The blank lines keep rustfmt from
+// sorting them.
 mod node;
 
 mod kinds;

@@ -1,6 +1,7 @@
 //! Connects the crates' metrics to a recorder of your own, and gives them their help texts.
 //!
-//! The crates record with version 0.24 of [`metrics`], which `quorate` re-exports. Version 0.25 has a separate global recorder.
+//! The crates record with version 0.24 of [`metrics`], which `quorate` re-exports. Version 0.25 has a
+//! separate global recorder.
 //!
 //! | The recorder | What to do |
 //! |---|---|
@@ -22,7 +23,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorate_core::Outcome;
 
-/// Gives the current recorder the help text of each of the crates' metrics. A `Cluster` calls it when it starts, and with each service.
+/// Gives the current recorder the help text of each of the crates' metrics. A `Cluster` calls it when it
+/// starts, and with each service.
 pub fn describe() {
     for line in HELP.lines() {
         let mut columns = line.splitn(3, ' ');
@@ -41,27 +43,29 @@ pub fn describe() {
 
 /// Sends all that is recorded with `metrics` 0.24 to the recorder of `metrics` 0.25, and calls [`describe`].
 ///
-/// Call it after you have installed that recorder, and before you start a node. A `Cluster`'s `/metrics` route then has only
-/// `quorate_cluster_healthy`, as beside any recorder of your own.
+/// Call it after you have installed that recorder, and before you start a node. A `Cluster`'s `/metrics`
+/// route then has only `quorate_cluster_healthy`, as beside any recorder of your own.
 ///
 /// # Errors
 ///
-/// [`RecorderInUse`] if `metrics` 0.24 already has a global recorder, as after the start of a `Cluster` with `http`, or if the
-/// process already forwards in either direction.
+/// [`RecorderInUse`] if `metrics` 0.24 already has a global recorder, as after the start of a `Cluster` with
+/// `http`, or if the process already forwards in either direction.
 pub fn forward_to_metrics_0_25() -> Result<(), RecorderInUse> {
     forward(|| metrics::set_global_recorder(bridge::to_newer::Bridge).is_ok())?;
     describe();
     Ok(())
 }
 
-/// Sends all that is recorded with `metrics` 0.25 to the recorder of `metrics` 0.24, such as that of a `Cluster`'s `/metrics` route.
+/// Sends all that is recorded with `metrics` 0.25 to the recorder of `metrics` 0.24, such as that of a
+/// `Cluster`'s `/metrics` route.
 ///
-/// It takes the global recorder of 0.25, which a node never does by itself. A series counts only from when both this call has returned and
-/// 0.24 has its recorder, so register yours after the node's start.
+/// It takes the global recorder of 0.25, which a node never does by itself. A series counts only from when
+/// both this call has returned and 0.24 has its recorder, so register yours after the node's start.
 ///
 /// # Errors
 ///
-/// [`RecorderInUse`] if `metrics` 0.25 already has a global recorder, or if the process already forwards in either direction.
+/// [`RecorderInUse`] if `metrics` 0.25 already has a global recorder, or if the process already forwards in
+/// either direction.
 pub fn forward_from_metrics_0_25() -> Result<(), RecorderInUse> {
     forward(|| metrics_025::set_global_recorder(bridge::to_older::Bridge).is_ok())
 }

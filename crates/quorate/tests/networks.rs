@@ -1,4 +1,5 @@
-//! Each kind of network carries Raft, the quorum store and a `Cluster` under load, as the conformance kit says.
+//! Each kind of network carries Raft, the quorum store and a `Cluster` under load, as the conformance kit
+//! says.
 
 #![allow(clippy::unwrap_used, reason = "a failure in a helper fails its test")]
 

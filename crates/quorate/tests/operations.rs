@@ -1,4 +1,5 @@
-//! The operator's tasks that cover all services, and their refusals. The life-cycle test runs the tasks under load.
+//! The operator's tasks that cover all services, and their refusals. The life-cycle test runs the tasks under
+//! load.
 
 #![expect(clippy::unwrap_used, reason = "the helpers of tests may panic")]
 

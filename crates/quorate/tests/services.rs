@@ -94,7 +94,8 @@ async fn a_failed_service_stops_the_node_and_frees_its_directory() {
     let counter = deployment.client(1).raft::<Counter>("b").unwrap();
     counter.propose(1).await.unwrap();
     counter.propose(u64::MAX).await.unwrap_err();
-    // Once two nodes have stopped, the third may never learn that the command was committed. So any node may be the one to check.
+    // Once two nodes have stopped, the third may never learn that the command was committed. So any node may
+    // be the one to check.
     let stops = nodes.iter().map(|node| Box::pin(node.stopped()));
     let (stop, index, _) = soon(futures_util::future::select_all(stops)).await;
     let stopped = &nodes[index];

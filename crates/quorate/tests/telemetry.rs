@@ -60,7 +60,8 @@ impl Recorder for Newer {
     }
 }
 
-/// A process has one global recorder, so a test that installs its own runs again in a new process. Returns whether this is that process.
+/// A process has one global recorder, so a test that installs its own runs again in a new process. Returns
+/// whether this is that process.
 fn is_alone(test: &str) -> bool {
     if std::env::var_os(ALONE).is_some() {
         return true;

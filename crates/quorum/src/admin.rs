@@ -1,7 +1,7 @@
 //! Administers a store from another process: status, removals, repairs and backups.
 //!
-//! Each node starts a [`Server`], as `quorate::Cluster` does. An [`Admin`] then needs to reach only one node, which passes its
-//! requests on to the others. `quorate-admin quorum` makes the same calls from a shell.
+//! Each node starts a [`Server`], as `quorate::Cluster` does. An [`Admin`] then needs to reach only one node,
+//! which passes its requests on to the others. `quorate-admin quorum` makes the same calls from a shell.
 //!
 //! ```
 //! use std::{error::Error, sync::Arc};
@@ -18,7 +18,8 @@
 //! }
 //! ```
 //!
-//! Any credential may read the status. The other calls need [`Access::Administer`](quorate_transport::Access::Administer).
+//! Any credential may read the status. The other calls need
+//! [`Access::Administer`](quorate_transport::Access::Administer).
 
 mod backup;
 mod client;

@@ -1,7 +1,7 @@
 //! Uses a leaderless store from a process that is no node.
 //!
-//! A [`Client`] returns the same keyspace handles as a [`Store`](crate::Store). It sends each operation to one node, which
-//! coordinates it.
+//! A [`Client`] returns the same keyspace handles as a [`Store`](crate::Store). It sends each operation to
+//! one node, which coordinates it.
 //!
 //! ```
 //! use std::{error::Error, sync::Arc};
@@ -34,15 +34,16 @@ use crate::types::keyspace::{Kind, Manner};
 
 /// A connection to the nodes of a leaderless store. Clones share it.
 ///
-/// The client learns the members from any node behind its seed. It sends each operation to the healthy node that has the
-/// fewest of its operations in flight, among those that have answered in the last 2 s. While it is in use, it asks each node for
-/// its health once a second. A zone-local [`Level`](crate::Level) refers to the zone of the chosen node.
+/// The client learns the members from any node behind its seed. It sends each operation to the healthy node
+/// that has the fewest of its operations in flight, among those that have answered in the last 2 s. While it
+/// is in use, it asks each node for its health once a second. A zone-local [`Level`](crate::Level) refers to
+/// the zone of the chosen node.
 ///
 /// A read that fails on one node is repeated on another. A write is repeated only if it has had no effect.
 ///
 /// Reads and scans need a credential with [`Access::Read`](quorate_transport::Access::Read), and writes need
-/// [`Access::Write`](quorate_transport::Access::Write). A handle for a keyspace that the nodes lack, or have in another mode,
-/// fails on its first operation.
+/// [`Access::Write`](quorate_transport::Access::Write). A handle for a keyspace that the nodes lack, or have
+/// in another mode, fails on its first operation.
 #[doc(alias = "remote")]
 #[derive(Clone)]
 pub struct Client {
@@ -50,8 +51,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client, which connects on first use. `seed` has names or addresses of nodes, separated by commas. The
-    /// transport's node ID must be one that no other process has.
+    /// Creates a client, which connects on first use. `seed` has names or addresses of nodes, separated by
+    /// commas. The transport's node ID must be one that no other process has.
     ///
     /// # Errors
     ///
@@ -60,7 +61,8 @@ impl Client {
         Self::connect_on(transport, seed, CLIENT_PROTOCOL)
     }
 
-    /// As [`connect`](Self::connect), for a store with another [`client_protocol`](crate::Builder::client_protocol).
+    /// As [`connect`](Self::connect), for a store with another
+    /// [`client_protocol`](crate::Builder::client_protocol).
     ///
     /// # Errors
     ///

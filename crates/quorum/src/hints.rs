@@ -30,8 +30,9 @@ use crate::types::io::HintId;
 /// The hinted-handoff queue, for custom drivers. [`Store`](crate::Store) has one built in.
 ///
 /// It stores hints from [`Output::KeepHint`](crate::protocol::Output::KeepHint) and schedules them for
-/// [`Input::Replay`](crate::protocol::Input::Replay) within [`HintLimits`]. It probes a replica with one hint, then replays at
-/// the configured rate. A rejected hint is retried after five minutes, or dropped if its space is needed.
+/// [`Input::Replay`](crate::protocol::Input::Replay) within [`HintLimits`]. It probes a replica with one
+/// hint, then replays at the configured rate. A rejected hint is retried after five minutes, or dropped if
+/// its space is needed.
 ///
 /// `now` is the node's monotonic time. `wall` is the wall clock, which measures a hint's age across restarts.
 #[doc(alias("hinted handoff", "hint queue"))]
@@ -43,7 +44,8 @@ pub struct Shelf {
     in_flight: BTreeMap<HintId, (NodeId, u64)>,
     /// The ID of the latest replay.
     last: u64,
-    /// The first index of a new queue. It exceeds all earlier ones, so that a late reply matches no other hint.
+    /// The first index of a new queue. It exceeds all earlier ones, so that a late reply matches no other
+    /// hint.
     next: u64,
     /// Whether the log has failed. No hint is stored afterwards.
     has_failed: bool,
@@ -169,8 +171,8 @@ impl Shelf {
         self.log.blocks()
     }
 
-    /// Stores a hint, which is durable after [`sync`](Self::sync). Returns `false` if there is no space or the log
-    /// failed earlier.
+    /// Stores a hint, which is durable after [`sync`](Self::sync). Returns `false` if there is no space or
+    /// the log failed earlier.
     ///
     /// # Errors
     ///
@@ -224,8 +226,8 @@ impl Shelf {
     ///
     /// # Errors
     ///
-    /// Fails if the log fails. Treat hints since the last sync as not stored. After any error other than a full disk,
-    /// the queue accepts no more hints.
+    /// Fails if the log fails. Treat hints since the last sync as not stored. After any error other than a
+    /// full disk, the queue accepts no more hints.
     pub fn sync(&mut self) -> Result<(), StorageError> {
         // A full disk may have room again.
         let synced = self.log.sync();
@@ -234,8 +236,8 @@ impl Shelf {
         synced.inspect_err(|_| self.has_failed |= !self.is_full)
     }
 
-    /// Drops expired hints and returns those to replay now. Call it about every 100 ms. Hints that are not due add no
-    /// cost.
+    /// Drops expired hints and returns those to replay now. Call it about every 100 ms. Hints that are not
+    /// due add no cost.
     ///
     /// # Errors
     ///

@@ -15,8 +15,8 @@
 //! | expired values, and the metadata of sets, maps and counters | [`cleanup`] |
 //! | keys that have moved to other nodes | [`storage_scan`] |
 //!
-//! Keys wait for their turn in a bounded [`schedule`], and the [`sweep`] finds those that did not fit. `procedure` takes an
-//! operator's membership change or repair through its steps.
+//! Keys wait for their turn in a bounded [`schedule`], and the [`sweep`] finds those that did not fit.
+//! `procedure` takes an operator's membership change or repair through its steps.
 
 pub(crate) mod anti_entropy;
 pub(crate) mod cleanup;

@@ -1,7 +1,8 @@
 //! The node: one member's whole protocol, as a sans-IO state machine.
 //!
-//! [`Node`] owns the components of [`replication`](crate::replication) and [`maintenance`](crate::maintenance), and routes inputs and
-//! results between them. Start reading at its `handle`.
+//! [`Node`] owns the components of [`replication`](crate::replication) and
+//! [`maintenance`](crate::maintenance), and routes inputs and results between them. Start reading at its
+//! `handle`.
 //!
 //! | Module | Task |
 //! |---|---|
@@ -59,15 +60,16 @@ use crate::types::view::View;
 
 /// One leaderless node as a sans-IO state machine. Most applications use `Store`, which runs it on Tokio.
 ///
-/// The node stores the keys that it replicates and coordinates operations on any key. In addition to the [`Core`]
-/// contract, a driver must:
+/// The node stores the keys that it replicates and coordinates operations on any key. In addition to the
+/// [`Core`] contract, a driver must:
 ///
-/// - execute [`Output::Persist`], [`Output::Load`] and [`Output::Scan`] in order, and stop the node if one fails;
+/// - execute [`Output::Persist`], [`Output::Load`] and [`Output::Scan`] in order, and stop the node if one
+///   fails;
 /// - send [`Input::Persisted`] only after the write is durable;
 /// - send [`Input::Wall`] at startup and about once a second.
 ///
-/// Each start of such a node counts as one after a crash, so it adds a writer to the causal keys, sets, maps and counters that the
-/// node then writes.
+/// Each start of such a node counts as one after a crash, so it adds a writer to the causal keys, sets, maps
+/// and counters that the node then writes.
 #[doc(alias("sans-IO", "coordinator"))]
 #[derive(Clone, Debug)]
 pub struct Node {
@@ -92,7 +94,8 @@ pub struct Node {
     dirty: bool,
     /// When the timers last ran.
     woken: Time,
-    /// Whether the node has found a cluster behind its seed, and has neither become a member nor been removed.
+    /// Whether the node has found a cluster behind its seed, and has neither become a member nor been
+    /// removed.
     #[cfg_attr(not(feature = "procedures"), expect(dead_code, reason = "only a procedure adds a node"))]
     is_joining: bool,
     /// When the peers that have failed the driver's probe may be asked again.
@@ -118,13 +121,13 @@ pub struct Status {
     pub filled: u64,
     /// The number of operations in flight.
     pub operations: usize,
-    /// Nodes from which state transfer is unfinished, or whose vote on a view is overdue. If one of them is lost, see
-    /// [`Input::Forsake`].
+    /// Nodes from which state transfer is unfinished, or whose vote on a view is overdue. If one of them is
+    /// lost, see [`Input::Forsake`].
     pub lacks: Vec<NodeId>,
     /// The number of requests waiting for a storage read or sync.
     pub requests: usize,
-    /// The number of tombstones awaiting purge, among keys whose first replica is this node. It counts about a million
-    /// at most; further ones are purged too.
+    /// The number of tombstones awaiting purge, among keys whose first replica is this node. It counts about
+    /// a million at most; further ones are purged too.
     pub tombstones: usize,
 }
 
@@ -186,21 +189,23 @@ impl Node {
         &self.cx.view
     }
 
-    /// Whether the node has caught up, and its peers have had the chance to show that its storage is out of date. A node on a new disk
-    /// also waits briefly for its vote on membership changes.
+    /// Whether the node has caught up, and its peers have had the chance to show that its storage is out of
+    /// date. A node on a new disk also waits briefly for its vote on membership changes.
     pub fn is_ready(&self) -> bool {
         self.cx.standing.is_caught_up
             && !self.peers.is_starting()
             && !self.membership.agreement.is_regaining_vote(&self.cx)
     }
 
-    /// Lowers the internal caps on queued work, so that a simulation can exceed them. It is not part of the public API.
+    /// Lowers the internal caps on queued work, so that a simulation can exceed them. It is not part of the
+    /// public API.
     #[doc(hidden)]
     pub fn lower_caps(&mut self, max: usize) {
         self.cx.cap_max = max.max(1);
     }
 
-    /// The nodes that state transfer or the agreement on a view waits for. The sources of a merge count only if `merges`.
+    /// The nodes that state transfer or the agreement on a view waits for. The sources of a merge count only
+    /// if `merges`.
     fn lacks(&self, merges: bool) -> Vec<NodeId> {
         let mut lacks = self.transfer.unfinished_sources(&self.cx, merges);
         lacks.extend(self.membership.agreement.silent(&self.cx));
@@ -251,7 +256,8 @@ impl Node {
 
 #[cfg(feature = "scan")]
 impl Node {
-    /// Starts a key listing. Its result appears in [`finished_lists`](Self::finished_lists) under the returned ID.
+    /// Starts a key listing. Its result appears in [`finished_lists`](Self::finished_lists) under the
+    /// returned ID.
     pub(crate) fn list(
         &mut self,
         from: quorate_storage::Key,
@@ -293,13 +299,15 @@ impl Node {
         self.peers.writes_self_describing(&self.cx)
     }
 
-    /// Takes no further write that depends on this replica alone, and returns whether it has answered the earlier ones.
+    /// Takes no further write that depends on this replica alone, and returns whether it has answered the
+    /// earlier ones.
     pub(crate) fn drain(&mut self, now: Time) -> bool {
         self.cx.now = self.cx.now.max(now);
         self.replica.drain.poll(&self.cx)
     }
 
-    /// Announces and stores the marks, and records that the stop is clean. The node must get no further input.
+    /// Announces and stores the marks, and records that the stop is clean. The node must get no further
+    /// input.
     pub(crate) fn shut_down(&mut self) {
         self.peers.flush_marks(&mut self.cx);
         self.cx.outbox.write_state(crate::types::io::STATE_STOPPED, &self.cx.boot.get().to_le_bytes());

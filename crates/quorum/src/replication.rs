@@ -1,8 +1,8 @@
 //! The replication protocol: how reads and writes reach a key's replicas.
 //!
-//! It follows Dynamo (DeCandia et al. 2007). Any node coordinates an operation. It sends a write to the key's N replicas and
-//! waits for W of them. It asks R replicas for a read, merges their records, and repairs the stale ones. If R + W > N, a read
-//! meets each acknowledged write on at least one replica.
+//! It follows Dynamo (DeCandia et al. 2007). Any node coordinates an operation. It sends a write to the key's
+//! N replicas and waits for W of them. It asks R replicas for a read, merges their records, and repairs the
+//! stale ones. If R + W > N, a read meets each acknowledged write on at least one replica.
 //!
 //! | Part of the paper | Here |
 //! |---|---|
@@ -17,13 +17,16 @@
 //! | Read repair (5) | `coordinator/read_repair.rs` |
 //!
 //! Beyond the paper, there are linearizable registers (`coordinator/register.rs`), compare-and-set
-//! (`coordinator/consensus.rs`), key listings ([`scan`]) and a handshake that guards against operators' mistakes ([`peers`]).
+//! (`coordinator/consensus.rs`), key listings ([`scan`]) and a handshake that guards against operators'
+//! mistakes ([`peers`]).
 //!
-//! Each component owns its state. It gets the shared [`context`] with each call, and the node routes results between components.
+//! Each component owns its state. It gets the shared [`context`] with each call, and the node routes results
+//! between components.
 //!
-//! The released API has its own words for some terms: an *owner* is a replica of a key, a *manner* is a keyspace's consistency
-//! mode, to *mint* is to assign a dot, to *fill* is to receive a state transfer, and to *forsake* a node is to accept the loss of its
-//! data. The [design page](crate::manual::design) defines the other terms.
+//! The released API has its own words for some terms: an *owner* is a replica of a key, a *manner* is a
+//! keyspace's consistency mode, to *mint* is to assign a dot, to *fill* is to receive a state transfer, and
+//! to *forsake* a node is to accept the loss of its data. The [design page](crate::manual::design) defines
+//! the other terms.
 
 pub(crate) mod context;
 pub(crate) mod coordinator;

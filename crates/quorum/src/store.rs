@@ -1,13 +1,15 @@
 //! The async API: a running node and its keyspace handles.
 //!
-//! A call on a keyspace handle becomes an operation in [`handle`]. The [`host`] feeds it to the [`Node`](crate::node::Node) on the node's
-//! task, and carries out the node's outputs: messages go to the transport, and reads and writes to the [`disk`] worker. A client's handles
-//! send their operations through [`remote`] to another process's [`server`] instead. This layer makes no protocol decision.
+//! A call on a keyspace handle becomes an operation in [`handle`]. The [`host`] feeds it to the
+//! [`Node`](crate::node::Node) on the node's task, and carries out the node's outputs: messages go to the
+//! transport, and reads and writes to the [`disk`] worker. A client's handles send their operations through
+//! [`remote`] to another process's [`server`] instead. This layer makes no protocol decision.
 
 #[macro_use]
 mod options;
 
-// Rustdoc lists the methods of `Store` in the order of these modules. The blank lines keep rustfmt from sorting them.
+// Rustdoc lists the methods of `Store` in the order of these modules. The blank lines keep rustfmt from
+// sorting them.
 mod start;
 
 mod open;
@@ -89,8 +91,9 @@ use crate::types::view::View;
 /// Any node can coordinate an operation on any key. Reads and writes return by their timeout, and
 /// [`StoreError::outcome`] tells whether a failed one may have taken effect.
 ///
-/// The node runs on the current Tokio runtime. It stops and releases its storage on [`shutdown`](Store::shutdown), or
-/// when the last clone and keyspace handle are dropped. The [crate page](crate) shows how to start a cluster.
+/// The node runs on the current Tokio runtime. It stops and releases its storage on
+/// [`shutdown`](Store::shutdown), or when the last clone and keyspace handle are dropped. The
+/// [crate page](crate) shows how to start a cluster.
 ///
 /// ```
 #[doc = include_str!("store/doctest_setup.txt")]
@@ -156,11 +159,12 @@ impl Store {
     }
 }
 
-/// The node is healthy once it has [caught up](Store::filled), while it is in the view and not rejected by all other
-/// members, and its storage responds within 5 s. Its clock must not be [too far ahead](Progress::clock_ahead)
-/// or [behind](Progress::clock_behind).
-/// A majority of the members must answer it, unless an operation has succeeded within 5 s, or those that answer are enough for the
-/// level of its latest operation. Without a quorum, it also becomes unhealthy once its operations have only failed for 5 s.
+/// The node is healthy once it has [caught up](Store::filled), while it is in the view and not rejected by
+/// all other members, and its storage responds within 5 s. Its clock must not be
+/// [too far ahead](Progress::clock_ahead) or [behind](Progress::clock_behind). A majority of the members must
+/// answer it, unless an operation has succeeded within 5 s, or those that answer are enough for the level of
+/// its latest operation. Without a quorum, it also becomes unhealthy once its operations have only failed for
+/// 5 s.
 impl quorate_driver::Handle for Store {
     type Status = Status;
     type Event = Event;
@@ -192,9 +196,10 @@ impl quorate_driver::Handle for Store {
     }
 }
 
-/// A member may stop if each key keeps a majority of its replicas, among both the old and the new ones during a change. The check
-/// assumes that any members can share a key, so with three replicas all other members must work. It costs each of them a sync,
-/// and a refusal takes up to 4 s. A membership change or repair that needs a member waits while that has a reservation.
+/// A member may stop if each key keeps a majority of its replicas, among both the old and the new ones during
+/// a change. The check assumes that any members can share a key, so with three replicas all other members
+/// must work. It costs each of them a sync, and a refusal takes up to 4 s. A membership change or repair that
+/// needs a member waits while that has a reservation.
 impl Replicated for Store {
     async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
         self.0.stop_checks.reserve_stop(self, time).await

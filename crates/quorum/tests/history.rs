@@ -230,8 +230,8 @@ fn consensus_is_linearizable_under_faults() {
     check(CONSENSUS, 60, true);
 }
 
-/// Quorum reads and writes overlap, yet one read can see an in-flight write that the next read misses. The docs show
-/// the picture; `QUORATE_DRAW=1` regenerates it.
+/// Quorum reads and writes overlap, yet one read can see an in-flight write that the next read misses. The
+/// docs show the picture; `QUORATE_DRAW=1` regenerates it.
 #[test]
 fn plain_quorum_reads_are_not_linearizable() {
     let model = CasRegister::default();
@@ -248,8 +248,8 @@ fn plain_quorum_reads_are_not_linearizable() {
     is_drawn("quorum_reads", "Reads at a quorum go back in time", &history, &least, violation.blocked);
 }
 
-/// At level ONE both sides of a partition serve requests, and neither reads the other's acknowledged writes. The docs
-/// show this picture too.
+/// At level ONE both sides of a partition serve requests, and neither reads the other's acknowledged writes.
+/// The docs show this picture too.
 #[test]
 fn both_sides_of_a_partition_serve_at_level_one() {
     let mut cluster = SansIoCluster::new(3, 1, plain);

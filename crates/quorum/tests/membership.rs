@@ -144,7 +144,8 @@ fn a_view_of_another_cluster_costs_no_record() {
     }
 }
 
-/// The old replicas delete their records when the change completes, so it waits until the new ones have caught up.
+/// The old replicas delete their records when the change completes, so it waits until the new ones have
+/// caught up.
 #[test]
 fn an_early_completion_waits_for_state_transfer() {
     for seed in SansIoCluster::seeds(10) {

@@ -1,10 +1,12 @@
-//! Calls from processes outside the group: exactly-once commands, queries, the change feed and administration.
+//! Calls from processes outside the group: exactly-once commands, queries, the change feed and
+//! administration.
 //!
-//! Each member calls [`Node::serve`], and other processes use a [`Client`]. The [manual](crate::manual::clients) has an
-//! example, the guarantees and the limits.
+//! Each member calls [`Node::serve`], and other processes use a [`Client`]. The
+//! [manual](crate::manual::clients) has an example, the guarantees and the limits.
 
-// A command passes through `sessions`, which numbers it; `link`, which retries it; `servers`, which chooses a server; and
-// `exchange`, which makes one attempt. On the member, `server` admits it and proposes it to the node.
+// A command passes through `sessions`, which numbers it; `link`, which retries it; `servers`, which chooses a
+// server; and `exchange`, which makes one attempt. On the member, `server` admits it and proposes it to the
+// node.
 
 mod admin;
 mod config;
@@ -59,7 +61,8 @@ use crate::types::typed;
 
 /// The queries that a state machine answers for clients. If it has none, use `()` for both types.
 ///
-/// Queries and answers are sent with the names of their fields and variants, so the types may gain fields later.
+/// Queries and answers are sent with the names of their fields and variants, so the types may gain fields
+/// later.
 pub trait Queryable {
     /// The query type.
     type Query: Serialize + DeserializeOwned + Send + 'static;
@@ -69,8 +72,8 @@ pub trait Queryable {
     /// Answers a query. It runs between applies, so keep it short. A panic fails only this query.
     fn query(&self, query: Self::Query) -> Self::Answer;
 
-    /// Answers a query that can depend on the [time](QueryContext::time), such as a check for expiry. A server calls this method,
-    /// whose default calls [`query`](Self::query).
+    /// Answers a query that can depend on the [time](QueryContext::time), such as a check for expiry. A
+    /// server calls this method, whose default calls [`query`](Self::query).
     fn query_with_context(&self, query: Self::Query, context: &QueryContext) -> Self::Answer {
         let _ = context;
         self.query(query)
@@ -90,7 +93,8 @@ impl<T: DiskStateMachine + Queryable> Queryable for OnDisk<T> {
     }
 }
 
-/// A state machine that clients can call. It is implemented for each [`Queryable`] one whose responses derive serde.
+/// A state machine that clients can call. It is implemented for each [`Queryable`] one whose responses derive
+/// serde.
 pub trait Service: StateMachine<Response: Serialize + DeserializeOwned> + Queryable {}
 
 impl<S: StateMachine<Response: Serialize + DeserializeOwned> + Queryable> Service for S {}
@@ -104,17 +108,19 @@ pub enum Consistency {
     Linearizable,
     /// As [`Node::lease_read`]: the same, while the servers' clocks keep to their drift limit.
     Lease,
-    /// As [`Node::sequential_read`]: it reflects this client's own commands and earlier answers. It needs no leader.
+    /// As [`Node::sequential_read`]: it reflects this client's own commands and earlier answers. It needs no
+    /// leader.
     Sequential,
     /// As [`Node::local`]: it may be arbitrarily stale.
     Local,
 }
 
-/// A client of a Raft group whose members [serve](Node::serve). Clones share the connections and the sessions.
+/// A client of a Raft group whose members [serve](Node::serve). Clones share the connections and the
+/// sessions.
 ///
-/// It follows the leader and changes of the members, and retries each call within its [timeout](ClientConfig::timeout).
-/// It stays with the cluster that it first reaches, or with one that is restored or recovered from that. A call or a
-/// subscription that is not being polled blocks no other.
+/// It follows the leader and changes of the members, and retries each call within its
+/// [timeout](ClientConfig::timeout). It stays with the cluster that it first reaches, or with one that is
+/// restored or recovered from that. A call or a subscription that is not being polled blocks no other.
 #[doc(alias("remote client", "exactly once"))]
 pub struct Client<S> {
     sessions: Arc<Sessions>,
@@ -123,7 +129,8 @@ pub struct Client<S> {
 }
 
 impl<S: Service> Client<S> {
-    /// Creates a client of group 0 on the servers behind `seed`, as for [`Servers::from_seed`]. It connects on first use.
+    /// Creates a client of group 0 on the servers behind `seed`, as for [`Servers::from_seed`]. It connects
+    /// on first use.
     ///
     /// # Errors
     ///
@@ -142,7 +149,8 @@ impl<S: Service> Client<S> {
         Ok(Self::new(Link::new(Route::Remote(Box::new(servers)), config)))
     }
 
-    /// Like [`with_config`](Self::with_config), with errors and logs that name the group's service. It is for `quorate::Cluster`.
+    /// Like [`with_config`](Self::with_config), with errors and logs that name the group's service. It is for
+    /// `quorate::Cluster`.
     #[doc(hidden)]
     pub fn of_service(servers: Servers, config: ClientConfig, name: &str) -> Result<Self, ClientError> {
         config.check()?;
@@ -180,10 +188,11 @@ impl<S: Service> Client<S> {
         self.response(self.sessions.propose_in_turn(command).await?)
     }
 
-    /// Replicates a small, idempotent command ahead of this client's other calls, such as the renewal of a lease.
+    /// Replicates a small, idempotent command ahead of this client's other calls, such as the renewal of a
+    /// lease.
     ///
-    /// It waits in no queue of the client, and has its own limits on the server. It needs no session, so a retry **may apply it
-    /// more than once**, also after the call has returned or was cancelled.
+    /// It waits in no queue of the client, and has its own limits on the server. It needs no session, so a
+    /// retry **may apply it more than once**, also after the call has returned or was cancelled.
     ///
     /// # Errors
     ///
@@ -195,7 +204,8 @@ impl<S: Service> Client<S> {
         self.response(self.link().send_now(&request, Effect::Idempotent, self.link().attempts()).await?)
     }
 
-    /// A command cannot be applied after a later one that uses the same `session`. The caller must keep polling.
+    /// A command cannot be applied after a later one that uses the same `session`. The caller must keep
+    /// polling.
     pub(crate) async fn propose_in(
         &self,
         session: &mut Option<Borrowed>,
@@ -234,7 +244,8 @@ impl<S: Service> Client<S> {
         Ok(self.ask(consistency, query).await?.0)
     }
 
-    /// A token that covers this client's commands and answers so far. Another process can [adopt](Self::adopt_token) it.
+    /// A token that covers this client's commands and answers so far. Another process can
+    /// [adopt](Self::adopt_token) it.
     pub fn read_token(&self) -> ReadToken {
         self.link().token()
     }
@@ -249,8 +260,8 @@ impl<S: Service> Client<S> {
         Admin::new(Arc::clone(self.link()))
     }
 
-    /// Closes the idle sessions, which frees their memory in the cluster. Dropping the last clone does the same, but
-    /// does not wait. The client stays usable.
+    /// Closes the idle sessions, which frees their memory in the cluster. Dropping the last clone does the
+    /// same, but does not wait. The client stays usable.
     ///
     /// # Errors
     ///
@@ -298,7 +309,8 @@ impl<S: Service> Client<S> {
         matches!(self.link().route, Route::Local(_))
     }
 
-    /// Like [`query_with`](Self::query_with), but it encodes nothing. The client must be [local](Self::is_local).
+    /// Like [`query_with`](Self::query_with), but it encodes nothing. The client must be
+    /// [local](Self::is_local).
     pub async fn query_locally(
         &self,
         consistency: Consistency,
@@ -315,14 +327,15 @@ impl<S: Service> Client<S> {
 }
 
 impl<S: Service + Source> Client<S> {
-    /// Follows the [change feed](crate::manual::change_feed) from a log index, inclusive, across changes of server.
+    /// Follows the [change feed](crate::manual::change_feed) from a log index, inclusive, across changes of
+    /// server.
     #[doc(alias("watch", "change feed"))]
     pub fn subscribe(&self, from: Index) -> Subscription<S::Event> {
         Subscription::new(Arc::clone(&self.streams), from, ReadToken::default())
     }
 
-    /// Runs a linearizable query, and subscribes to exactly the events that follow the state that it saw. Use it to
-    /// start, and again after a gap.
+    /// Runs a linearizable query, and subscribes to exactly the events that follow the state that it saw. Use
+    /// it to start, and again after a gap.
     ///
     /// # Errors
     ///

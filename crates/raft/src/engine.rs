@@ -1,7 +1,7 @@
 //! For custom drivers and simulators: the sans-IO protocol engine. Most programs use `Node` instead.
 
-// To read Raft itself, start at `consensus`. `parts` lists the operational parts around it. `Engine` passes each input to one
-// of the two (this file and `dispatch`), and turns the result into outputs (`flush`).
+// To read Raft itself, start at `consensus`. `parts` lists the operational parts around it. `Engine` passes
+// each input to one of the two (this file and `dispatch`), and turns the result into outputs (`flush`).
 mod admin;
 mod admission;
 mod applier;
@@ -298,7 +298,8 @@ impl Engine {
 
     fn admin_request(&mut self, id: u64, request: AdminRequest) {
         let Self { state, consensus, parts } = self;
-        // Some requests have a part of their own. The others become calls that `Admin` follows up with the leader.
+        // Some requests have a part of their own. The others become calls that `Admin` follows up with the
+        // leader.
         match request {
             AdminRequest::Snapshot => return consensus.snapshots.request(state, id),
             AdminRequest::KeepReplica => return self.keep_replica(id),

@@ -5,9 +5,11 @@
 //! 1. `proposals` encodes the command on the caller's task, and sends it to the engine's task.
 //! 2. `driver` gives it to the engine, and carries out the engine's outputs.
 //! 3. `driver::disk` appends and syncs the entry, while `links` carries it to the peers.
-//! 4. Once the entry is committed, `driver::applier` applies it on the state machine's task, and answers the caller.
+//! 4. Once the entry is committed, `driver::applier` applies it on the state machine's task, and answers the
+//!    caller.
 
-// Rustdoc lists the methods of `Node` in the order of these modules. The blank lines keep rustfmt from sorting them.
+// Rustdoc lists the methods of `Node` in the order of these modules. The blank lines keep rustfmt from
+// sorting them.
 mod start;
 
 mod proposals;
@@ -47,9 +49,9 @@ use crate::types::state_machine::StateMachine;
 /// A Raft consensus node running on Tokio. Clones are handles to the same node.
 ///
 /// Any member accepts proposals and linearizable reads; a follower forwards them to the leader. The timeouts
-/// in [`Config`](crate::Config) bound the wait for consensus and for snapshots. They cover a slow `apply` only with
-/// [`Config::apply_on_thread`](crate::Config::apply_on_thread).
-/// [`shutdown`](Node::shutdown), or dropping the last handle, stops the node and releases its storage.
+/// in [`Config`](crate::Config) bound the wait for consensus and for snapshots. They cover a slow `apply`
+/// only with [`Config::apply_on_thread`](crate::Config::apply_on_thread). [`shutdown`](Node::shutdown), or
+/// dropping the last handle, stops the node and releases its storage.
 ///
 /// One node of a durable three-node counter. Run it on each host with that host's ID:
 ///
@@ -102,7 +104,8 @@ pub struct Node<S: StateMachine> {
 
 #[cfg(feature = "typed")]
 impl<S: StateMachine> Node<S> {
-    /// For `quorate-kv` only. Identifies the restore or forced recovery that has left this node as the only voter.
+    /// For `quorate-kv` only. Identifies the restore or forced recovery that has left this node as the only
+    /// voter.
     #[doc(hidden)]
     pub async fn recovery_id(&self) -> Option<u64> {
         let (lineage, _) = self.any.ask(driver::Request::Lineage).await.ok()?;

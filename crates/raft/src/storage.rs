@@ -86,8 +86,9 @@ pub trait Storage: Send + 'static {
     /// It must fail if an entry does not follow the last one, or if it truncates discarded entries.
     fn write(&mut self, write: &Write) -> Result<(), StorageError>;
 
-    /// Like [`write`](Storage::write), but it may leave the write in a buffer until the next [`sync`](Storage::sync).
-    /// Groups that share a device then need one system call for all their writes. A wrapper should forward it.
+    /// Like [`write`](Storage::write), but it may leave the write in a buffer until the next
+    /// [`sync`](Storage::sync). Groups that share a device then need one system call for all their writes. A
+    /// wrapper should forward it.
     fn stage(&mut self, write: &Write) -> Result<(), StorageError> {
         self.write(write)
     }
@@ -115,17 +116,18 @@ pub trait Storage: Send + 'static {
         usize::MAX
     }
 
-    /// Files for snapshots that are larger than [`snapshot_part_bytes`](crate::Config::snapshot_part_bytes). Such a
-    /// snapshot's [`Write`] holds only a short marker. The default is `None`: each snapshot is then one value in
-    /// memory. Called once, after `recover`.
+    /// Files for snapshots that are larger than [`snapshot_part_bytes`](crate::Config::snapshot_part_bytes).
+    /// Such a snapshot's [`Write`] holds only a short marker. The default is `None`: each snapshot is then
+    /// one value in memory. Called once, after `recover`.
     fn snapshot_files(&self) -> Option<Arc<dyn SnapshotFiles>> {
         None
     }
 
-    /// Makes this handle the only user of the stored data, until the claim or the handle is dropped. `Node`, a restore
-    /// and a forced recovery call it before `recover`. It must not block.
+    /// Makes this handle the only user of the stored data, until the claim or the handle is dropped. `Node`,
+    /// a restore and a forced recovery call it before `recover`. It must not block.
     ///
-    /// The default checks nothing, which suits a storage that cannot be opened twice. A wrapper should forward it.
+    /// The default checks nothing, which suits a storage that cannot be opened twice. A wrapper should
+    /// forward it.
     ///
     /// # Errors
     ///
@@ -134,15 +136,16 @@ pub trait Storage: Send + 'static {
         Ok(StorageClaim::default())
     }
 
-    /// A periodic check that stops an idle node, for example when its files are deleted. The default is `None`. A
-    /// wrapper should forward it. Called once, after `recover`.
+    /// A periodic check that stops an idle node, for example when its files are deleted. The default is
+    /// `None`. A wrapper should forward it. Called once, after `recover`.
     fn health_check(&self) -> Option<HealthCheck> {
         None
     }
 
-    /// The writer of the groups that share a device, where one [`sync`](Storage::sync) covers the writes of all. It calls
-    /// [`stage`](Storage::stage) for each group that has writes, and then `sync` for each. The default is `None`: each
-    /// group then writes on a thread of its own. A wrapper should forward it. Called once, after `recover`.
+    /// The writer of the groups that share a device, where one [`sync`](Storage::sync) covers the writes of
+    /// all. It calls [`stage`](Storage::stage) for each group that has writes, and then `sync` for each. The
+    /// default is `None`: each group then writes on a thread of its own. A wrapper should forward it. Called
+    /// once, after `recover`.
     #[cfg(feature = "driver")]
     #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
     fn shared_writer(&self) -> Option<SharedWriter> {

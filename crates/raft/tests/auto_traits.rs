@@ -1,4 +1,5 @@
-//! The futures of a node's calls stay `Send` and `Sync`. The API check does not see the auto traits of an `async fn`.
+//! The futures of a node's calls stay `Send` and `Sync`. The API check does not see the auto traits of an
+//! `async fn`.
 
 use quorate_raft::members::Change;
 use quorate_raft::session::{ReadToken, Session};

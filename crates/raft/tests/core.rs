@@ -1,4 +1,5 @@
-//! `Engine` and `legacy::Raft` driven by hand: no runtime, no storage, no network; every write is durable at once.
+//! `Engine` and `legacy::Raft` driven by hand: no runtime, no storage, no network; every write is durable at
+//! once.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

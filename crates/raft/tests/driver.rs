@@ -459,7 +459,8 @@ async fn a_read_that_panics_on_drop_stops_no_node() {
     let cluster = MemoryGroup::of(3).await;
     let leader = cluster.leader().await;
     let node = cluster.node(leader);
-    // The closure is dropped unused when the read times out, and its result is dropped if the caller has gone.
+    // The closure is dropped unused when the read times out, and its result is dropped if the caller has
+    // gone.
     cluster.hub.isolate(leader);
     let burr = Burr;
     let read = soon(node.read(move |_| std::mem::forget(burr))).await;

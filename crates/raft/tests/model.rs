@@ -1,17 +1,18 @@
 //! Exhaustive breadth-first model checking of the real core in a small scope, with [`quorate_sim::Explorer`].
 //!
-//! There are three nodes, each with a disk. A sent message may arrive at any time, any number of times, or never. A
-//! timer may fire at any time, and a leader may take a proposal. A node may crash, also between a write and its
-//! completion, and then loses what was not durable. Raft's safety properties (figure 3) are checked after each step.
-//! The simulation runs deeper, along fewer paths.
+//! There are three nodes, each with a disk. A sent message may arrive at any time, any number of times, or
+//! never. A timer may fire at any time, and a leader may take a proposal. A node may crash, also between a
+//! write and its completion, and then loses what was not durable. Raft's safety properties (figure 3) are
+//! checked after each step. The simulation runs deeper, along fewer paths.
 //!
-//! Each scope is explored for `Engine` and for `legacy::Raft`, in a cluster that is already formed. A starting engine gets its peers'
-//! hellos. Its other control messages are lost.
+//! Each scope is explored for `Engine` and for `legacy::Raft`, in a cluster that is already formed. A
+//! starting engine gets its peers' hellos. Its other control messages are lost.
 //!
-//! Most tests explore small scopes completely. `cargo test --release -p quorate-raft --test integration model::the_full
-//! -- --ignored --nocapture` explores three nodes, two terms, two proposals and one crash, and prints its progress.
-//! That scope delivers no heartbeats: beyond an append, they only confirm leadership for reads and trigger resends, and
-//! it has no reads and no permanently lost appends. A smaller scope covers them. PreVote and CheckQuorum are off in all
+//! Most tests explore small scopes completely.
+//! `cargo test --release -p quorate-raft --test integration model::the_full -- --ignored --nocapture`
+//! explores three nodes, two terms, two proposals and one crash, and prints its progress. That scope delivers
+//! no heartbeats: beyond an append, they only confirm leadership for reads and trigger resends, and it has no
+//! reads and no permanently lost appends. A smaller scope covers them. PreVote and CheckQuorum are off in all
 //! scopes, because they only restrict what a node does. A lost message is one that is never delivered.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -104,7 +105,8 @@ impl Replica {
             log_in_memory: Vec::new(),
             actions: VecDeque::new(),
         };
-        // Message headers depend on which peers were heard, and fingerprints do not cover that. So all are heard from the start.
+        // Message headers depend on which peers were heard, and fingerprints do not cover that. So all are
+        // heard from the start.
         for Mail { from, envelope, .. } in cluster.hellos.iter().filter(|mail| mail.to == start.node) {
             replica.raft.handle(start.now, EngineInput::Received { from: *from, envelope: envelope.clone() });
         }
@@ -299,9 +301,10 @@ fn logs_match(scene: &Scene<'_, Replica, History>) -> Result<(), String> {
 
 /// Whether a message that is a no-op for a node now will always be one.
 ///
-/// A node's term only grows. Within a term, its log, its commit index and its followers' match indexes only grow, and
-/// its vote is fixed. A request whose reply reports the log's length does not qualify, because that reply changes.
-/// Neither does a request to an engine that leads or may come to lead, because a leader's headers report the match index.
+/// A node's term only grows. Within a term, its log, its commit index and its followers' match indexes only
+/// grow, and its vote is fixed. A request whose reply reports the log's length does not qualify, because that
+/// reply changes. Neither does a request to an engine that leads or may come to lead, because a leader's
+/// headers report the match index.
 fn lasts(replica: &Replica, envelope: &Envelope, last_term: Term) -> bool {
     let message = envelope.message().expect("control messages are lost");
     let Status { term, role, .. } = replica.raft.status();
@@ -433,7 +436,8 @@ fn recovered(id: u64, Stored { hard_state, log }: &Stored) -> Recovered {
 enum Disk {
     /// Before the node's next event, unless it crashes first.
     AtOnce,
-    /// At any time. Messages are then not duplicated, because the outputs that wait for the disk would be unbounded.
+    /// At any time. Messages are then not duplicated, because the outputs that wait for the disk would be
+    /// unbounded.
     Later,
 }
 

@@ -1,6 +1,7 @@
 //! Regression tests: the shortest scenario for each bug found in the core.
 //!
-//! Each runs on `Engine` and on `legacy::Raft`. The peers' messages are written by hand, and so are in format 1.
+//! Each runs on `Engine` and on `legacy::Raft`. The peers' messages are written by hand, and so are in
+//! format 1.
 
 use std::time::Duration;
 

@@ -3,7 +3,8 @@
 //! A script in `tests/scripts` is a list of commands, each after `> ` and followed by its output. Run with
 //! `QUORATE_ACCEPT=1` to record the current output, and then review the diff.
 //!
-//! Each test runs its script on `Engine`, and the script of the same name in `tests/scripts/legacy` on `legacy::Raft`.
+//! Each test runs its script on `Engine`, and the script of the same name in `tests/scripts/legacy` on
+//! `legacy::Raft`.
 //!
 //! | command | meaning |
 //! |---|---|
@@ -20,9 +21,9 @@
 //! | `status` | prints the state of all nodes |
 //! | `quiet …` | runs the command, and prints the state of all nodes instead of its events |
 //!
-//! The election timeout is 300 ms for node 1, 400 ms for node 2 and 500 ms for node 3. Entries are applied, loaded and
-//! snapshotted as soon as a core asks. The engine's control messages, such as hellos, arrive at once unless their link is cut, and
-//! are not shown.
+//! The election timeout is 300 ms for node 1, 400 ms for node 2 and 500 ms for node 3. Entries are applied,
+//! loaded and snapshotted as soon as a core asks. The engine's control messages, such as hellos, arrive at
+//! once unless their link is cut, and are not shown.
 
 pub(crate) mod any_core;
 mod script;

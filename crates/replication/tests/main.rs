@@ -1,4 +1,5 @@
-//! The tests that cover several replication styles, linked as one binary. A new test file needs a `mod` line here.
+//! The tests that cover several replication styles, linked as one binary. A new test file needs a `mod` line
+//! here.
 
 #[cfg(all(feature = "driver", feature = "redb"))]
 mod files;

@@ -62,8 +62,8 @@ fn two_nodes() -> [(u64, Arc<MemoryTransport>, MemoryStorage); 2] {
     })
 }
 
-/// Jumps 400 days ahead, then lets 5 s pass. The paused clock advances only while all tasks sleep, so a task that
-/// spins would block it forever. A watchdog thread turns that into a failure.
+/// Jumps 400 days ahead, then lets 5 s pass. The paused clock advances only while all tasks sleep, so a task
+/// that spins would block it forever. A watchdog thread turns that into a failure.
 async fn idle_after_400_days() {
     let ((_finished, watched), (alarm, spins)) = (mpsc::channel::<()>(), oneshot::channel());
     std::thread::spawn(move || alarm.send(watched.recv_timeout(Duration::from_secs(30))));

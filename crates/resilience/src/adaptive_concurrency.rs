@@ -1,7 +1,7 @@
 //! Adaptive concurrency limits, which follow the latency and overload signals of a server.
 //!
-//! [`AdaptiveLimiter`] enforces the limit that [`Aimd`], [`Vegas`], [`Gradient`] or [`MinRtt`] computes. For a fixed
-//! limit, use a [`bulkhead`](crate::bulkhead).
+//! [`AdaptiveLimiter`] enforces the limit that [`Aimd`], [`Vegas`], [`Gradient`] or [`MinRtt`] computes. For
+//! a fixed limit, use a [`bulkhead`](crate::bulkhead).
 //!
 //! # Example
 //!
@@ -47,17 +47,17 @@ use crate::sync::{AtomicU32, AtomicU64, Mutex, Ordering, SpinBackoff, hold, try_
 
 /// An adaptive concurrency limiter: it adjusts the allowed number of in-flight calls from latency and drops.
 ///
-/// A [`LimitLaw`] computes the limit: [`Aimd`] or [`Vegas`] (from TCP), [`Gradient`] (Netflix) or [`MinRtt`] (Envoy). A
-/// *drop* is a call that timed out or that the server rejected for overload. The last three algorithms need calls of
-/// similar cost; for mixed workloads use `Aimd`, or one limiter per kind of call.
+/// A [`LimitLaw`] computes the limit: [`Aimd`] or [`Vegas`] (from TCP), [`Gradient`] (Netflix) or [`MinRtt`]
+/// (Envoy). A *drop* is a call that timed out or that the server rejected for overload. The last three
+/// algorithms need calls of similar cost; for mixed workloads use `Aimd`, or one limiter per kind of call.
 ///
 /// See the [module documentation](self#example) for an example.
 ///
 /// # Guarantees
 ///
 /// - A call is admitted only while the in-flight count is below the current limit, across all threads.
-/// - A permit that is ignored or released without a result records no sample. Use that for cancelled or locally
-///   rejected calls.
+/// - A permit that is ignored or released without a result records no sample. Use that for cancelled or
+///   locally rejected calls.
 /// - Drops are not lost under contention; they are applied with the next sample.
 /// - A call during which the clock did not advance gives no latency sample.
 /// - With the built-in algorithms, the limit does not grow while less than half of it is used.
@@ -65,8 +65,8 @@ use crate::sync::{AtomicU32, AtomicU64, Mutex, Ordering, SpinBackoff, hold, try_
 ///
 /// # Cost
 ///
-/// Acquiring is one compare-and-swap. Releasing is one atomic subtraction plus the algorithm's update under a try-lock;
-/// a success that finds the lock held is not sampled. Neither allocates.
+/// Acquiring is one compare-and-swap. Releasing is one atomic subtraction plus the algorithm's update under a
+/// try-lock; a success that finds the lock held is not sampled. Neither allocates.
 #[doc(alias("adaptive concurrency", "concurrency limit"))]
 pub struct AdaptiveLimiter<L> {
     /// In-flight count (low 32 bits) and limit (high 32 bits).
@@ -111,8 +111,8 @@ impl<L: LimitLaw> AdaptiveLimiter<L> {
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::ConcurrencyLimited`] if the limit is reached, or [`RejectedBy::LowPriority`] if only this
-    /// priority's share is.
+    /// [`RejectedBy::ConcurrencyLimited`] if the limit is reached, or [`RejectedBy::LowPriority`] if only
+    /// this priority's share is.
     pub fn acquire_at(&self, now: Time, priority: Priority) -> Result<AdaptivePermit<L, &Self>, Rejected> {
         let in_flight = self.take(priority)?;
         Ok(AdaptivePermit::new(self, now, in_flight))
@@ -186,7 +186,8 @@ impl<L: LimitLaw> AdaptiveLimiter<L> {
     #[inline]
     pub(crate) fn record(&self, sample: Option<LimitSample>) {
         let Some(sample) = sample else { return };
-        // A caller does not wait for the lock. A latency sample can be skipped, but a drop is left for a later holder.
+        // A caller does not wait for the lock. A latency sample can be skipped, but a drop is left for a
+        // later holder.
         let Some(mut law) = try_hold(&self.law) else {
             if sample.dropped {
                 self.drops.fetch_add(1, Ordering::AcqRel);

@@ -1,6 +1,7 @@
 //! Bulkheads: fixed concurrency limits, with optional partitions and a wait queue.
 //!
-//! [`Bulkhead`] grants permits. [`QueuedBulkhead`] is the pipeline stage that waits for a permit instead of rejecting.
+//! [`Bulkhead`] grants permits. [`QueuedBulkhead`] is the pipeline stage that waits for a permit instead of
+//! rejecting.
 //!
 //! # Example
 //!
@@ -44,32 +45,35 @@ use crate::error::{ConfigError, Rejected, RejectedBy};
 use crate::sync::{AtomicU32, AtomicU64, CachePadded, Mutex, Ordering, SpinBackoff, hold};
 use crate::timeout::Deadline;
 
-/// A bulkhead (Nygard, 2007): a fixed concurrency limit that bounds the resources one dependency or tenant can hold.
+/// A bulkhead (Nygard, 2007): a fixed concurrency limit that bounds the resources one dependency or tenant
+/// can hold.
 ///
 /// See the [module documentation](self#example) for an example.
 ///
 /// # Partitions
 ///
-/// [`BulkheadConfig::weights`] divides the limit and the wait queue among partitions. Each has a share of at least one
-/// permit and may borrow unused permits.
+/// [`BulkheadConfig::weights`] divides the limit and the wait queue among partitions. Each has a share of at
+/// least one permit and may borrow unused permits.
 ///
-/// When a partition is rejected below its share, the next released permits are reserved for it, one per rejection, even
-/// if others are waiting. [`BulkheadConfig::reclaim`] sets how long. Among waiters, the partition with the fewest
-/// permits per weight goes first; each partition is FIFO.
+/// When a partition is rejected below its share, the next released permits are reserved for it, one per
+/// rejection, even if others are waiting. [`BulkheadConfig::reclaim`] sets how long. Among waiters, the
+/// partition with the fewest permits per weight goes first; each partition is FIFO.
 ///
 /// # Guarantees
 ///
-/// - No permit is granted beyond the limit, across threads and partitions, including after a [`resize`](Self::resize).
+/// - No permit is granted beyond the limit, across threads and partitions, including after a
+///   [`resize`](Self::resize).
 /// - A permit granted to a cancelled waiter passes to the next waiter.
-/// - A call does not overtake waiters of its own partition. It overtakes others only to take a reserved permit.
+/// - A call does not overtake waiters of its own partition. It overtakes others only to take a reserved
+///   permit.
 /// - With a non-zero `reclaim`, a borrower keeps a partition from its share only until permits are released.
-/// - The queue is bounded. Overdue waiters are rejected by the next [`expire`](Self::expire) or by the timer of
-///   [`acquire`](Self::acquire).
+/// - The queue is bounded. Overdue waiters are rejected by the next [`expire`](Self::expire) or by the timer
+///   of [`acquire`](Self::acquire).
 ///
 /// # Cost
 ///
-/// Without waiters, `try_acquire` is one compare-and-swap and releasing is one atomic subtraction. Partitions add two
-/// atomic operations. A mutex guards the queue, whose memory is reused.
+/// Without waiters, `try_acquire` is one compare-and-swap and releasing is one atomic subtraction. Partitions
+/// add two atomic operations. A mutex guards the queue, whose memory is reused.
 #[doc(alias("semaphore", "concurrency limit"))]
 pub struct Bulkhead {
     /// Permits in use (32 bits), the limit (31 bits) and a has-waiters flag.
@@ -222,8 +226,8 @@ impl Bulkhead {
         Ok(BulkheadPermit::new(self, partition))
     }
 
-    /// Like [`try_acquire_in`](Self::try_acquire_in), but the permit holds an `Arc`, so it can live as long as a
-    /// streamed body.
+    /// Like [`try_acquire_in`](Self::try_acquire_in), but the permit holds an `Arc`, so it can live as long
+    /// as a streamed body.
     ///
     /// # Errors
     ///
@@ -263,7 +267,8 @@ impl Bulkhead {
 
     /// Sets the limit, clamped to 1 to 2^31 - 1.
     ///
-    /// Raising it admits waiters. Lowering it revokes no permit, but grants none until usage is below the new limit.
+    /// Raising it admits waiters. Lowering it revokes no permit, but grants none until usage is below the new
+    /// limit.
     pub fn resize(&self, limit: u32) {
         let limit = limit.clamp(1, LIMIT_MAX);
         let mut word = self.word.load(Ordering::Relaxed);

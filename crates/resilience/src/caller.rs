@@ -14,11 +14,12 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
 #[non_exhaustive]
 pub struct Caller {
-    /// Load-shedding priority for [`AdaptiveLimiter`](crate::AdaptiveLimiter) and [`LoadShedder`](crate::LoadShedder).
-    /// Default: the highest.
+    /// Load-shedding priority for [`AdaptiveLimiter`](crate::AdaptiveLimiter) and
+    /// [`LoadShedder`](crate::LoadShedder). Default: the highest.
     pub priority: Priority,
-    /// Tenant ID: the key in a [`KeyedLimiter`](crate::KeyedLimiter) or [`SharedThrottle`](crate::SharedThrottle), and
-    /// the partition of a [`Bulkhead`](crate::Bulkhead). Default: 0.
+    /// Tenant ID: the key in a [`KeyedLimiter`](crate::KeyedLimiter) or
+    /// [`SharedThrottle`](crate::SharedThrottle), and the partition of a [`Bulkhead`](crate::Bulkhead).
+    /// Default: 0.
     pub tenant: u64,
     /// The [`Dagor::level`](crate::Dagor::level). Lower values are more important. Default: 0.
     pub level: u16,

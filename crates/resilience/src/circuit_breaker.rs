@@ -1,6 +1,7 @@
 //! A circuit breaker, which stops calls to a failing or slow dependency and probes for recovery.
 //!
-//! [`Breaker`] opens when the rate of failed or slow calls in its [`Window`] reaches a [`BreakerConfig`] threshold.
+//! [`Breaker`] opens when the rate of failed or slow calls in its [`Window`] reaches a [`BreakerConfig`]
+//! threshold.
 //!
 //! # States
 //!
@@ -71,42 +72,46 @@ use crate::clock::Clock;
 use crate::error::{ConfigError, Rejected};
 use crate::sync::{AtomicU32, AtomicU64, Ordering};
 
-/// A circuit breaker (Nygard, 2007): it rejects calls to a failing or slow dependency and probes for recovery.
+/// A circuit breaker (Nygard, 2007): it rejects calls to a failing or slow dependency and probes for
+/// recovery.
 ///
 /// Call [`acquire`](Self::acquire) before each call and report the result to the [`BreakerPermit`]. Or use
-/// [`call`](Self::call), [`call_async`](Self::call_async), or [`Stages::breaker`](crate::Stages::breaker) in a pipeline. Report only the server's faults
-/// as failures; otherwise one client's bad requests can open the circuit for all.
+/// [`call`](Self::call), [`call_async`](Self::call_async), or [`Stages::breaker`](crate::Stages::breaker) in
+/// a pipeline. Report only the server's faults as failures; otherwise one client's bad requests can open the
+/// circuit for all.
 ///
 /// See the [module documentation](self#example) for an example.
 ///
 /// # Guarantees
 ///
-/// - While half-open, at most [`BreakerConfig::probes`] calls are in flight. After that many results, the failure and
-///   slow-call thresholds decide whether to reopen or to close with an empty window. It reopens early if the remaining
-///   results cannot change the decision.
-/// - After [`BreakerConfig::half_open_max`], the probes made so far decide, and unfinished ones count as failed. With
-///   no probes, the half-open period restarts. The next call or probe result applies this decision, backdated to the
-///   end of the period.
+/// - While half-open, at most [`BreakerConfig::probes`] calls are in flight. After that many results, the
+///   failure and slow-call thresholds decide whether to reopen or to close with an empty window. It reopens
+///   early if the remaining results cannot change the decision.
+/// - After [`BreakerConfig::half_open_max`], the probes made so far decide, and unfinished ones count as
+///   failed. With no probes, the half-open period restarts. The next call or probe result applies this
+///   decision, backdated to the end of the period.
 /// - A result for a permit acquired before a state transition is ignored.
 /// - A dropped permit counts as neither success nor failure and frees its probe slot.
-/// - The open period ends exactly at its end time. It also ends if the clock steps back to more than 1 s before its
-///   start; such a step restarts a half-open period.
-/// - Each transition happens once and has a sequence number. The thread that makes it calls the listener once, with no
-///   lock held.
+/// - The open period ends exactly at its end time. It also ends if the clock steps back to more than 1 s
+///   before its start; such a step restarts a half-open period.
+/// - Each transition happens once and has a sequence number. The thread that makes it calls the listener
+///   once, with no lock held.
 ///
 /// # Cost
 ///
-/// No locks, and no allocation after construction. Memory depends only on the [`Window`]. While closed, acquiring is
-/// one load. Recording is one compare-and-swap in a time window, and up to three in a count window (none for a success
-/// in a window full of successes).
+/// No locks, and no allocation after construction. Memory depends only on the [`Window`]. While closed,
+/// acquiring is one load. Recording is one compare-and-swap in a time window, and up to three in a count
+/// window (none for a success in a window full of successes).
 ///
-/// A time window is also summed, at four words per slice, for a failed or slow call, for the first success in a slice,
-/// and while it holds fewer than `minimum_calls`.
+/// A time window is also summed, at four words per slice, for a failed or slow call, for the first success in
+/// a slice, and while it holds fewer than `minimum_calls`.
 #[doc(alias("circuit breaker", "circuit_breaker", "CircuitBreaker"))]
 pub struct Breaker {
-    /// The state, its epoch and the probe counts, packed into a [`StateWord`] so that one compare-and-swap changes them all.
+    /// The state, its epoch and the probe counts, packed into a [`StateWord`] so that one compare-and-swap
+    /// changes them all.
     ///
-    /// The epoch counts the transitions. A permit carries the epoch that admitted it, which is how a late result is recognized.
+    /// The epoch counts the transitions. A permit carries the epoch that admitted it, which is how a late
+    /// result is recognized.
     word: AtomicU64,
     /// End of the open or half-open period, written before the transition is published.
     period_end: AtomicU64,
@@ -135,8 +140,8 @@ pub struct BreakerEvent {
     pub until: Option<Time>,
     /// The window or probe counts at the transition.
     pub counts: Counts,
-    /// Sequence number, starting at 1 and wrapping at 2^29. Use it to order events, because threads may call the
-    /// listener concurrently.
+    /// Sequence number, starting at 1 and wrapping at 2^29. Use it to order events, because threads may call
+    /// the listener concurrently.
     pub sequence: u32,
 }
 
@@ -161,8 +166,9 @@ impl Breaker {
 
     /// Runs `call` if the breaker admits it, and records `Ok` as a success and any `Err` as a failure.
     ///
-    /// Use [`acquire`](Self::acquire) if some errors are the caller's fault. A call that panics is not counted. With a
-    /// count window and no slow-call threshold, successful calls through a closed breaker do not read the clock.
+    /// Use [`acquire`](Self::acquire) if some errors are the caller's fault. A call that panics is not
+    /// counted. With a count window and no slow-call threshold, successful calls through a closed breaker do
+    /// not read the clock.
     ///
     /// ```
     /// use quorate_resilience::circuit_breaker::{Breaker, BreakerConfig};
@@ -235,8 +241,8 @@ impl Breaker {
     ///
     /// # Errors
     ///
-    /// [`Rejected`] if the breaker is open, forced open, or half-open with no free probe slot. While it is open,
-    /// `retry_after` is the rest of the open period.
+    /// [`Rejected`] if the breaker is open, forced open, or half-open with no free probe slot. While it is
+    /// open, `retry_after` is the rest of the open period.
     #[inline]
     pub fn acquire(&self, now: Time) -> Result<BreakerPermit<&Self>, Rejected> {
         let word = self.admit(now)?;
@@ -255,8 +261,9 @@ impl Breaker {
 
     /// Returns the current state.
     ///
-    /// An expired open period reads as [`BreakerState::Open`] until the next call. An expired half-open period reads as
-    /// the state its probes imply, although a probe that succeeds before the next call can still change that.
+    /// An expired open period reads as [`BreakerState::Open`] until the next call. An expired half-open
+    /// period reads as the state its probes imply, although a probe that succeeds before the next call can
+    /// still change that.
     pub fn state(&self, now: Time) -> BreakerState {
         let word = self.load();
         match word.kind() {
@@ -288,7 +295,8 @@ impl Breaker {
                 !reopens || now >= self.open_period_end(word, self.decided_at(now))
             }
             Kind::HalfOpen if self.has_free_probe_slot(word) => true,
-            // After `reconfigure` has lowered `probes`, the completed probes may be enough for the next call to close it.
+            // After `reconfigure` has lowered `probes`, the completed probes may be enough for the next call
+            // to close it.
             Kind::HalfOpen => word.in_flight() == 0 && self.decision(word) == Some(Decision::Close),
             // A call does not wait for another thread's transition to end.
             Kind::ForcedOpen | Kind::InTransition => false,
@@ -312,8 +320,9 @@ impl Breaker {
 
     /// Changes the configuration in place, keeping the state and counts.
     ///
-    /// New thresholds apply no later than the next result. A running open period keeps its end time. To change the
-    /// window, create a new breaker and install it with [`Pipeline::reconfigure`](crate::Pipeline::reconfigure).
+    /// New thresholds apply no later than the next result. A running open period keeps its end time. To
+    /// change the window, create a new breaker and install it with
+    /// [`Pipeline::reconfigure`](crate::Pipeline::reconfigure).
     ///
     /// # Errors
     ///
@@ -358,7 +367,8 @@ impl Breaker {
         }
     }
 
-    /// Whether the state is still `word`, and no `reconfigure` has left new thresholds to be checked against the window.
+    /// Whether the state is still `word`, and no `reconfigure` has left new thresholds to be checked against
+    /// the window.
     #[inline]
     fn is_unchanged(&self, word: StateWord) -> bool {
         self.load() == word && !self.tunables.has_changed()

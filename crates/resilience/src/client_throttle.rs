@@ -1,7 +1,7 @@
 //! Client-side throttling, which sends fewer calls while a server reports overload.
 //!
-//! [`Admission`] rejects calls at random, as in Google's SRE book and Envoy. [`CubicLimiter`] adapts a rate limit, as
-//! the AWS SDKs do.
+//! [`Admission`] rejects calls at random, as in Google's SRE book and Envoy. [`CubicLimiter`] adapts a rate
+//! limit, as the AWS SDKs do.
 //!
 //! # Example
 //!
@@ -34,10 +34,12 @@ use crate::error::{ConfigError, Rejected, RejectedBy};
 use crate::rate::Rate;
 use crate::sync::{AtomicU64, Ordering};
 
-/// Client-side adaptive throttling: it rejects calls with a probability that rises as the server accepts fewer.
+/// Client-side adaptive throttling: it rejects calls with a probability that rises as the server accepts
+/// fewer.
 ///
-/// Rejecting calls costs a server work, so this stops them at the client and lets enough through to detect recovery. It
-/// implements chapter 21 of Google's SRE book, or Envoy's admission control with [`AdmissionRule::SuccessRate`].
+/// Rejecting calls costs a server work, so this stops them at the client and lets enough through to detect
+/// recovery. It implements chapter 21 of Google's SRE book, or Envoy's admission control with
+/// [`AdmissionRule::SuccessRate`].
 ///
 /// See the [module documentation](self#example) for an example.
 ///
@@ -74,11 +76,12 @@ pub struct AdmissionConfig {
 pub enum AdmissionRule {
     /// The SRE book's formula: `(requests - K * accepts) / (requests + 1)`.
     Throttle {
-        /// `K` in percent, 100 to 10,000; the book uses 200. Higher values waste more server work but detect recovery
-        /// sooner.
+        /// `K` in percent, 100 to 10,000; the book uses 200. Higher values waste more server work but detect
+        /// recovery sooner.
         percent: u32,
     },
-    /// Envoy's formula: `((requests - accepts / threshold) / (requests + 1)) ^ (1 / aggression)`, capped at `most`.
+    /// Envoy's formula: `((requests - accepts / threshold) / (requests + 1)) ^ (1 / aggression)`, capped at
+    /// `most`.
     SuccessRate {
         /// Success rate below which rejection starts, above zero. Envoy uses 95 %.
         threshold: Rate,
@@ -149,8 +152,8 @@ impl Admission {
         })
     }
 
-    /// Decides whether to send a call. If it is admitted, [`record`](Self::record) its result; rejections are recorded
-    /// automatically.
+    /// Decides whether to send a call. If it is admitted, [`record`](Self::record) its result; rejections are
+    /// recorded automatically.
     ///
     /// # Errors
     ///
@@ -188,7 +191,8 @@ impl Admission {
 
     /// The rejection probability, scaled by [`ONE`].
     fn rejection_probability(&self, requests: u64, accepted: u64) -> u64 {
-        // The SRE book's formula, `max(0, (requests - K * accepts) / (requests + 1))`, with `K` as a fraction.
+        // The SRE book's formula, `max(0, (requests - K * accepts) / (requests + 1))`, with `K` as a
+        // fraction.
         let excess = |numerator: u64, denominator: u64| {
             let requests = u128::from(requests) * u128::from(denominator);
             let covered = u128::from(accepted) * u128::from(numerator);

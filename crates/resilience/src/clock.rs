@@ -1,7 +1,7 @@
 //! Clocks and timers.
 //!
-//! Use [`SystemClock`] in blocking code, `TokioClock` (feature `tokio`) in async code and [`ManualClock`] in tests.
-//! [`CoarseClock`] and `QuantaClock` (feature `quanta`) are cheaper to read than the system clock.
+//! Use [`SystemClock`] in blocking code, `TokioClock` (feature `tokio`) in async code and [`ManualClock`] in
+//! tests. [`CoarseClock`] and `QuantaClock` (feature `quanta`) are cheaper to read than the system clock.
 //!
 //! # Example
 //!
@@ -46,16 +46,16 @@ pub use self::tokio::TokioClock;
 ///
 /// # Clock steps
 ///
-/// Unless a policy documents otherwise, a reading up to 1 s behind the latest counts as no elapsed time. This lets
-/// threads with slightly different clocks share a policy. After a larger step back, the policy measures time onward
-/// from the new reading. A jump forward counts as elapsed time. One bad reading therefore costs at most one burst,
-/// window or open period.
+/// Unless a policy documents otherwise, a reading up to 1 s behind the latest counts as no elapsed time. This
+/// lets threads with slightly different clocks share a policy. After a larger step back, the policy measures
+/// time onward from the new reading. A jump forward counts as elapsed time. One bad reading therefore costs
+/// at most one burst, window or open period.
 pub trait Clock: Send + Sync + 'static {
     /// Returns the current time.
     ///
-    /// All users of a shared policy or deadline need clocks with the same origin, or the offset looks like elapsed
-    /// time. [`SystemClock`] and `TokioClock::new` share one per process. So do all `QuantaClock`s, and the clones of a
-    /// [`ManualClock`].
+    /// All users of a shared policy or deadline need clocks with the same origin, or the offset looks like
+    /// elapsed time. [`SystemClock`] and `TokioClock::new` share one per process. So do all `QuantaClock`s,
+    /// and the clones of a [`ManualClock`].
     fn now(&self) -> Time;
 }
 
@@ -64,7 +64,8 @@ pub trait Timer: Clock {
     /// The future returned by [`sleep`](Self::sleep).
     type Sleep: Future<Output = ()> + Send;
 
-    /// Returns a future that completes after at least `duration` on this clock. Dropping it cancels the timer.
+    /// Returns a future that completes after at least `duration` on this clock. Dropping it cancels the
+    /// timer.
     fn sleep(&self, duration: Duration) -> Self::Sleep;
 }
 

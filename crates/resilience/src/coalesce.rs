@@ -37,22 +37,23 @@ use self::execution::Execution;
 ///
 /// # Guarantees
 ///
-/// - A call joins the running execution for its key, or else starts one. Each caller gets a clone of the result.
+/// - A call joins the running execution for its key, or else starts one. Each caller gets a clone of the
+///   result.
 /// - Nothing is cached: a call that begins after an execution has ended starts another.
-/// - Any caller that is polled drives the execution. Dropping a caller, or no longer polling it, does not affect the
-///   others, even if it started the execution.
+/// - Any caller that is polled drives the execution. Dropping a caller, or no longer polling it, does not
+///   affect the others, even if it started the execution.
 /// - The execution is dropped when its last caller is.
 ///
-/// Put a timeout inside the execution, as the example does. While calls overlap, each new one joins an execution that hangs,
-/// and keeps it alive.
+/// Put a timeout inside the execution, as the example does. While calls overlap, each new one joins an
+/// execution that hangs, and keeps it alive.
 ///
-/// A call can join an execution that began before the caller's own write, and so return older data. Put a version in the key
-/// if that matters.
+/// A call can join an execution that began before the caller's own write, and so return older data. Put a
+/// version in the key if that matters.
 ///
 /// # Cost
 ///
-/// It spawns no task and needs no runtime. Memory is proportional to the calls in progress. Each time the execution can
-/// advance, all its callers are woken.
+/// It spawns no task and needs no runtime. Memory is proportional to the calls in progress. Each time the
+/// execution can advance, all its callers are woken.
 #[doc(alias("singleflight", "single flight", "request collapsing", "deduplication", "cache stampede"))]
 pub struct Coalescer<K, V> {
     running: Mutex<HashMap<K, Running<V>>>,
@@ -71,8 +72,8 @@ impl<K: Hash + Eq + Clone, V: Clone> Coalescer<K, V> {
 
     /// Returns the result of the running execution for `key`. If there is none, `start` makes it.
     ///
-    /// The future is `'static`, because it outlives this call if others still wait for it. It must not call `run` with its
-    /// own key, which would wait for itself.
+    /// The future is `'static`, because it outlives this call if others still wait for it. It must not call
+    /// `run` with its own key, which would wait for itself.
     ///
     /// # Panics
     ///
@@ -154,7 +155,8 @@ impl<K: Hash + Eq + Clone, V: Clone> Drop for Caller<'_, K, V> {
         }
         entry.get_mut().callers -= 1;
         if entry.get().callers == 0 {
-            // This caller still holds the execution, so the user's future is dropped after the lock is released.
+            // This caller still holds the execution, so the user's future is dropped after the lock is
+            // released.
             entry.remove();
         }
     }

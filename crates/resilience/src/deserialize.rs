@@ -25,7 +25,8 @@ use crate::rate_limit::{FairQueueConfig, Quota};
 use crate::retry::{BudgetConfig, RetryConfig, TokenConfig};
 use crate::timeout::TimeoutConfig;
 
-/// Implements `Deserialize` for a table. The entries overwrite the default of `$fields`, and `$finish` validates it.
+/// Implements `Deserialize` for a table. The entries overwrite the default of `$fields`, and `$finish`
+/// validates it.
 macro_rules! table {
     ($config:ident { $($field:ident),* }) => {
         table!($config from $config { $($field),* } |config: $config| config.check().map(|()| config));

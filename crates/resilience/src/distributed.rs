@@ -1,11 +1,12 @@
 //! One rate limit across all instances of a service, without a central store (feature `distributed`).
 //!
-//! Each key has an owner on a hash ring of the members. The other nodes lease permits from it in batches, so most checks
-//! are local. The keys of a stopped or silent owner go to the next node on the ring. A key's bucket moves with it, so a
-//! deploy or a change of members renews no quota.
+//! Each key has an owner on a hash ring of the members. The other nodes lease permits from it in batches, so
+//! most checks are local. The keys of a stopped or silent owner go to the next node on the ring. A key's
+//! bucket moves with it, so a deploy or a change of members renews no quota.
 //!
-//! Start one [`Limiters`] in each process, and get a [`DistributedLimiter`] from it for each quota. With the `quorate`
-//! crate, `Cluster::rate_limiter` does both. The [manual](crate::manual::distributed) states the worst excess.
+//! Start one [`Limiters`] in each process, and get a [`DistributedLimiter`] from it for each quota. With the
+//! `quorate` crate, `Cluster::rate_limiter` does both. The [manual](crate::manual::distributed) states the
+//! worst excess.
 //!
 //! # Example
 //!

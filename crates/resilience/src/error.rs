@@ -92,7 +92,8 @@ impl fmt::Display for Value {
 
 /// A local policy rejected a call before it started.
 ///
-/// Do not count this as a server failure. Wait for [`retry_after`](Self::retry_after), if set, before retrying.
+/// Do not count this as a server failure. Wait for [`retry_after`](Self::retry_after), if set, before
+/// retrying.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("rejected before starting: {reason}{}", retry_advice(self.retry_after))]
 #[non_exhaustive]

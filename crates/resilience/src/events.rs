@@ -1,7 +1,7 @@
 //! Pipeline events, for logs, metrics and tests.
 //!
-//! An [`Observer`] receives a pipeline's [`Event`]s. [`Recorder`] stores them, and `MetricsObserver` (feature `metrics`)
-//! exports them.
+//! An [`Observer`] receives a pipeline's [`Event`]s. [`Recorder`] stores them, and `MetricsObserver` (feature
+//! `metrics`) exports them.
 //!
 //! # Example
 //!
@@ -34,8 +34,8 @@ use crate::circuit_breaker::BreakerEvent;
 use crate::error::RejectedBy;
 use crate::pipeline::StageWarning;
 
-/// Receives the events of a [`Pipeline`](crate::Pipeline). It runs on the calling thread with no lock held, and must
-/// not block.
+/// Receives the events of a [`Pipeline`](crate::Pipeline). It runs on the calling thread with no lock held,
+/// and must not block.
 #[doc(alias("event listener"))]
 pub trait Observer: Send + Sync + 'static {
     /// Handles an event.
@@ -44,8 +44,8 @@ pub trait Observer: Send + Sync + 'static {
     /// Handles a warning about the stages when a pipeline is created or reconfigured.
     fn warn(&self, _policy: &str, _warning: StageWarning) {}
 
-    /// Returns whether this observer needs call latency. If no observer or stage does, [`Event::took`] may be zero for
-    /// an immediate success.
+    /// Returns whether this observer needs call latency. If no observer or stage does, [`Event::took`] may be
+    /// zero for an immediate success.
     fn measures_time(&self) -> bool {
         false
     }
@@ -124,8 +124,8 @@ pub enum EventKind {
     Breaker(BreakerEvent),
 }
 
-/// A bounded event log for tests. Use it as a pipeline's [`Observer`] or a breaker's [`listener`](Self::listener).
-/// Clones share the log.
+/// A bounded event log for tests. Use it as a pipeline's [`Observer`] or a breaker's
+/// [`listener`](Self::listener). Clones share the log.
 ///
 /// See the [module documentation](self#example) for an example.
 #[derive(Clone)]
@@ -161,7 +161,8 @@ impl Recorder {
         self.lock().forgotten
     }
 
-    /// Returns a listener for [`Breaker::with_listener`](crate::Breaker::with_listener) that records state transitions.
+    /// Returns a listener for [`Breaker::with_listener`](crate::Breaker::with_listener) that records state
+    /// transitions.
     pub fn listener(&self) -> impl Fn(BreakerEvent) + Send + Sync + 'static {
         let recorder = self.clone();
         move |event| recorder.push(event.at, EventKind::Breaker(event))

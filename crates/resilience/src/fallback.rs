@@ -1,7 +1,7 @@
 //! Fallbacks, which return a substitute when a call fails.
 //!
-//! [`Pipeline::with_fallback`](crate::Pipeline::with_fallback) adds one to a pipeline. [`LastGood`] caches a recent
-//! response to use as the substitute.
+//! [`Pipeline::with_fallback`](crate::Pipeline::with_fallback) adds one to a pipeline. [`LastGood`] caches a
+//! recent response to use as the substitute.
 //!
 //! # Example
 //!
@@ -28,8 +28,8 @@ pub use crate::pipeline::fallback::{AtOnce, Fallback, FallbackCall, WithFallback
 
 /// A cache of the last good response, with a maximum age, for use as a fallback.
 ///
-/// It holds one value for all callers. For per-key values, store one `LastGood` per key in a bounded cache. See
-/// [`Clock`](crate::Clock) for clock steps.
+/// It holds one value for all callers. For per-key values, store one `LastGood` per key in a bounded cache.
+/// See [`Clock`](crate::Clock) for clock steps.
 ///
 /// See the [module documentation](self#example) for an example.
 #[doc(alias("stale-if-error", "last known good"))]

@@ -1,7 +1,7 @@
 //! Health checks, outlier detection and readiness.
 //!
-//! [`SharedHealth`] runs the checks in async code, and [`Health`] is its sans-IO state machine. A [`Readiness`] channel
-//! delivers the latest state to a load balancer or a readiness probe.
+//! [`SharedHealth`] runs the checks in async code, and [`Health`] is its sans-IO state machine. A
+//! [`Readiness`] channel delivers the latest state to a load balancer or a readiness probe.
 //!
 //! # Example
 //!
@@ -50,7 +50,8 @@ pub use quorate_core::{Liveness, NodeId};
 ///
 /// 1. Call [`question`](Self::question) until it returns `None`, and run each health check.
 /// 2. Report check results with [`answer`](Self::answer) and call results with [`record`](Self::record).
-/// 3. Publish the [`view`](Self::view) to a load balancer through a [`readiness`](crate::readiness()) channel.
+/// 3. Publish the [`view`](Self::view) to a load balancer through a [`readiness`](crate::readiness())
+///    channel.
 /// 4. Repeat at [`deadline`](Self::deadline).
 ///
 /// See the [module documentation](self#example) for an example.
@@ -58,23 +59,24 @@ pub use quorate_core::{Liveness, NodeId};
 /// # Guarantees
 ///
 /// - The first check sets an endpoint's health. Until then it is unusable, except in panic mode.
-/// - After that, health changes on [`CheckConfig::rise`] consecutive passes or [`CheckConfig::fall`] consecutive
-///   failures or timeouts.
+/// - After that, health changes on [`CheckConfig::rise`] consecutive passes or [`CheckConfig::fall`]
+///   consecutive failures or timeouts.
 /// - Each ejection rests on results that arrived after the previous one ended.
 /// - No endpoint is ejected beyond [`OutlierConfig::ejected_max`].
-/// - A passing check that began during an ejection ends it. If the endpoint is ejected again before it has served a
-///   healthy interval, only a pass that follows a failed check does, so a check that misses the fault misleads once.
-/// - In panic mode all endpoints are marked usable. It applies when fewer than [`HealthConfig::panic_below`] of the
-///   checked endpoints are usable, or none has been checked.
+/// - A passing check that began during an ejection ends it. If the endpoint is ejected again before it has
+///   served a healthy interval, only a pass that follows a failed check does, so a check that misses the
+///   fault misleads once.
+/// - In panic mode all endpoints are marked usable. It applies when fewer than [`HealthConfig::panic_below`]
+///   of the checked endpoints are usable, or none has been checked.
 /// - Late and duplicate check results are ignored.
 ///
-/// Panic mode marks even a sole, dead endpoint as usable. To report a dependency's health in a readiness probe, set
-/// `panic_below` to [`Rate::ZERO`]. See [`Clock`](crate::Clock) for clock steps.
+/// Panic mode marks even a sole, dead endpoint as usable. To report a dependency's health in a readiness
+/// probe, set `panic_below` to [`Rate::ZERO`]. See [`Clock`](crate::Clock) for clock steps.
 ///
 /// # Cost
 ///
-/// Checks and results are O(log endpoints). Building a view or evaluating rates visits all endpoints. There is no
-/// internal locking.
+/// Checks and results are O(log endpoints). Building a view or evaluating rates visits all endpoints. There
+/// is no internal locking.
 #[doc(alias("health check", "outlier detection", "slow start"))]
 pub struct Health {
     config: HealthConfig,
@@ -163,8 +165,9 @@ impl Health {
 
     /// Keeps the last endpoint in service, for a load balancer that does not use panic mode.
     ///
-    /// An endpoint is then ejected only while another is usable and not [draining](Self::set_draining). When none is
-    /// left, the next view ends the ejections of those that can take over. Failed checks still make an endpoint unusable.
+    /// An endpoint is then ejected only while another is usable and not [draining](Self::set_draining). When
+    /// none is left, the next view ends the ejections of those that can take over. Failed checks still make
+    /// an endpoint unusable.
     #[must_use]
     pub fn keeping_last_endpoint(self) -> Self {
         Self { keeps_last: true, ..self }
@@ -246,8 +249,8 @@ impl Health {
         });
     }
 
-    /// Records a call result for outlier detection. Omit cancelled and locally rejected calls, and report the caller's
-    /// own bad requests as `good`. Results that arrive during an ejection are ignored.
+    /// Records a call result for outlier detection. Omit cancelled and locally rejected calls, and report the
+    /// caller's own bad requests as `good`. Results that arrive during an ejection are ignored.
     pub fn record(&mut self, now: Time, node: NodeId, good: bool) {
         self.record_calls(now, node, good, 1);
     }

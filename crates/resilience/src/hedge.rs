@@ -1,6 +1,7 @@
 //! Hedged requests, which cut tail latency by duplicating slow calls.
 //!
-//! [`HedgePolicy`] derives the delay from recent latencies. [`Stages::hedge`](crate::Stages::hedge) sends the hedges.
+//! [`HedgePolicy`] derives the delay from recent latencies. [`Stages::hedge`](crate::Stages::hedge) sends the
+//! hedges.
 //!
 //! # Example
 //!
@@ -35,14 +36,15 @@ use crate::retry::Budget;
 /// Configuration for a [`HedgePolicy`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HedgeConfig {
-    /// Latency quantile after which to hedge. Keep it below the stalls: if 1 % of calls stall, 99 % would wait for the
-    /// stall itself. Default: 95 %.
+    /// Latency quantile after which to hedge. Keep it below the stalls: if 1 % of calls stall, 99 % would
+    /// wait for the stall itself. Default: 95 %.
     pub quantile: Rate,
     /// Latency measurement window, 1 ms to 1 hour. Default: 30 s.
     pub span: Duration,
     /// Minimum hedge delay. Default: 1 ms.
     pub least: Duration,
-    /// Maximum hedge delay, also used until there are enough samples. Above zero and at least `least`. Default: 1 s.
+    /// Maximum hedge delay, also used until there are enough samples. Above zero and at least `least`.
+    /// Default: 1 s.
     pub most: Duration,
     /// Maximum extra requests per attempt, 1 to 8. Default: 1.
     pub hedges: u32,
@@ -80,10 +82,11 @@ impl HedgeConfig {
     }
 }
 
-/// A hedged-request policy: it decides when to duplicate a slow call ("The Tail at Scale", Dean and Barroso, 2013).
+/// A hedged-request policy: it decides when to duplicate a slow call ("The Tail at Scale", Dean and Barroso,
+/// 2013).
 ///
-/// Hedge only idempotent calls. Hedges are charged to a budget, because otherwise a slow server would receive twice the
-/// load. [`Stages::hedge`](crate::Stages::hedge) applies the policy.
+/// Hedge only idempotent calls. Hedges are charged to a budget, because otherwise a slow server would receive
+/// twice the load. [`Stages::hedge`](crate::Stages::hedge) applies the policy.
 ///
 /// See the [module documentation](self#example) for an example.
 #[doc(alias("hedged request", "hedging", "backup request"))]

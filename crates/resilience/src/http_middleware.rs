@@ -10,8 +10,9 @@
 //! | Retry the requests of hyper, reqwest or tonic | [`ClientLayer`] |
 //! | Classify responses in your own pipeline | [`ByStatus`] |
 //!
-//! The server layers keep the inner service's error type, so axum needs no `HandleErrorLayer`. They reject a gRPC request
-//! with a gRPC status. A rejection has an empty body and a [`Rejected`](crate::Rejected) in its extensions.
+//! The server layers keep the inner service's error type, so axum needs no `HandleErrorLayer`. They reject a
+//! gRPC request with a gRPC status. A rejection has an empty body and a [`Rejected`](crate::Rejected) in its
+//! extensions.
 //!
 //! # Example
 //!

@@ -110,7 +110,8 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-// No module is named `http`, `tower` or `metrics`: it would clash with that crate after `use quorate_resilience::*`.
+// No module is named `http`, `tower` or `metrics`: it would clash with that crate after
+// `use quorate_resilience::*`.
 pub mod adaptive_concurrency;
 pub mod bulkhead;
 pub mod circuit_breaker;

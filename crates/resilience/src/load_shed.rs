@@ -1,7 +1,7 @@
 //! Load shedding, which drops the least useful calls when a server is overloaded.
 //!
-//! [`LoadShedder`] is the thread-safe pipeline stage, and [`ShedQueue`] is its sans-IO queue. [`Codel`] detects persistent
-//! queueing delay. [`Dagor`] sheds by priority and has no queue of its own.
+//! [`LoadShedder`] is the thread-safe pipeline stage, and [`ShedQueue`] is its sans-IO queue. [`Codel`]
+//! detects persistent queueing delay. [`Dagor`] sheds by priority and has no queue of its own.
 //!
 //! # Example
 //!
@@ -39,16 +39,17 @@ use crate::lists::{List, Lists};
 
 /// A load-shedding priority queue with deadlines, CoDel and adaptive LIFO ("Fail at Scale", Maurer, 2015).
 ///
-/// It serves the highest priority first and sheds calls that cannot meet their deadline. Within a priority it is
-/// normally FIFO. While [`Codel`] detects persistent delay, it switches to LIFO, because the newest caller is the most
-/// likely to be still waiting. It then also sheds the oldest lowest-priority calls at CoDel's drop rate.
+/// It serves the highest priority first and sheds calls that cannot meet their deadline. Within a priority it
+/// is normally FIFO. While [`Codel`] detects persistent delay, it switches to LIFO, because the newest caller
+/// is the most likely to be still waiting. It then also sheds the oldest lowest-priority calls at CoDel's
+/// drop rate.
 ///
 /// See the [module documentation](self#example) for an example.
 ///
 /// # Guarantees
 ///
-/// - It holds at most [`ShedQueueConfig::capacity`] calls. When full, a new call evicts the oldest lowest-priority call
-///   if it outranks it, and is rejected otherwise.
+/// - It holds at most [`ShedQueueConfig::capacity`] calls. When full, a new call evicts the oldest
+///   lowest-priority call if it outranks it, and is rejected otherwise.
 /// - Each item is returned once, either to run or with the reason it was shed.
 /// - A clock step back expires nothing.
 ///
@@ -80,7 +81,8 @@ pub struct ShedQueueConfig {
     pub capacity: usize,
     /// Overload detection settings.
     pub codel: CodelConfig,
-    /// Maximum time in the queue, above zero. If clients send no deadline, set it to their timeout. Default: 1 s.
+    /// Maximum time in the queue, above zero. If clients send no deadline, set it to their timeout. Default:
+    /// 1 s.
     pub sojourn_max: Duration,
 }
 
@@ -137,8 +139,8 @@ impl<T> ShedQueue<T> {
 
     /// Sets the expected service time, used to shed calls that cannot meet their deadline. It starts at zero.
     ///
-    /// A high [`Quantile`](crate::Quantile) starts fewer calls that finish late; the median sheds fewer that would have
-    /// finished in time.
+    /// A high [`Quantile`](crate::Quantile) starts fewer calls that finish late; the median sheds fewer that
+    /// would have finished in time.
     pub fn set_service_time(&mut self, service_time: Duration) {
         self.service_time = service_time;
     }

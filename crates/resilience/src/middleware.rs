@@ -46,24 +46,25 @@ pub use self::operation::{OnceOperation, ServiceAttempt, ServiceCall, ServiceOpe
 use crate::clock::Timer;
 use crate::pipeline::{ByResult, Call, CallError, Judge, Pipeline, StageError};
 
-/// A tower layer that runs requests through a [`Pipeline`]. All its services and their clones share the pipeline.
+/// A tower layer that runs requests through a [`Pipeline`]. All its services and their clones share the
+/// pipeline.
 ///
-/// Admission happens in `call`, so a service that is ready but unused holds no permit. `poll_ready` forwards to the
-/// inner service. A request admitted immediately goes to that ready service; otherwise its readiness is released while
-/// the request waits. Retries and hedges use clones of the service.
+/// Admission happens in `call`, so a service that is ready but unused holds no permit. `poll_ready` forwards
+/// to the inner service. A request admitted immediately goes to that ready service; otherwise its readiness
+/// is released while the request waits. Retries and hedges use clones of the service.
 ///
 /// A request is cloned only if a retry or hedge may follow. For requests that are not `Clone`, use
-/// [`once`](Self::once). To propagate tenants and deadlines, use [`with_context`](Self::with_context). The error is a
-/// [`CallError`] around the inner service's, which may be boxed.
+/// [`once`](Self::once). To propagate tenants and deadlines, use [`with_context`](Self::with_context). The
+/// error is a [`CallError`] around the inner service's, which may be boxed.
 ///
 /// See the [module documentation](self#example) for an example.
 ///
 /// # Inner services that are not ready
 ///
-/// A retry, hedge or delayed request waits for the inner service, such as a `ConcurrencyLimit`, and its context is
-/// written when it is sent. The wait counts towards the attempt's timeout, but is not server latency. An attempt that
-/// times out while it waits is not done, and circuit breakers do not count it. Nor do they count a timeout if the wait
-/// took more than half of the time.
+/// A retry, hedge or delayed request waits for the inner service, such as a `ConcurrencyLimit`, and its
+/// context is written when it is sent. The wait counts towards the attempt's timeout, but is not server
+/// latency. An attempt that times out while it waits is not done, and circuit breakers do not count it. Nor
+/// do they count a timeout if the wait took more than half of the time.
 #[doc(alias("tower", "middleware"))]
 pub struct PipelineLayer<C, J = ByResult, X = ()> {
     pipeline: Arc<Pipeline<C>>,
@@ -72,15 +73,16 @@ pub struct PipelineLayer<C, J = ByResult, X = ()> {
 }
 
 impl<C> PipelineLayer<C> {
-    /// Creates a layer with the [`ByResult`] classifier. Any response, even an HTTP 500, is a success until you set
-    /// [`classify`](Self::classify).
+    /// Creates a layer with the [`ByResult`] classifier. Any response, even an HTTP 500, is a success until
+    /// you set [`classify`](Self::classify).
     pub fn new(pipeline: Arc<Pipeline<C>>) -> Self {
         Self { pipeline, judge: ByResult, context: () }
     }
 }
 
 impl<C, J, X> PipelineLayer<C, J, X> {
-    /// Sets the result classifier, such as a closure from `&Result<Response, Error>` to [`Verdict`](crate::Verdict).
+    /// Sets the result classifier, such as a closure from `&Result<Response, Error>` to
+    /// [`Verdict`](crate::Verdict).
     #[doc(alias = "judged")]
     pub fn classify<J2>(self, judge: J2) -> PipelineLayer<C, J2, X> {
         PipelineLayer { pipeline: self.pipeline, judge, context: self.context }
@@ -92,8 +94,8 @@ impl<C, J, X> PipelineLayer<C, J, X> {
         self.classify(judge)
     }
 
-    /// Sets a [`RequestContext`], which reads the caller and deadline from a request and writes each attempt's context
-    /// to it.
+    /// Sets a [`RequestContext`], which reads the caller and deadline from a request and writes each
+    /// attempt's context to it.
     ///
     /// ```
     /// use std::sync::Arc;
@@ -129,8 +131,8 @@ impl<C, J, X> PipelineLayer<C, J, X> {
     ///
     /// # Errors
     ///
-    /// [`StageError::MadeOnce`] if the pipeline has retries or hedges. If it gains them later, these requests are still
-    /// sent once.
+    /// [`StageError::MadeOnce`] if the pipeline has retries or hedges. If it gains them later, these requests
+    /// are still sent once.
     pub fn once(self) -> Result<OnceLayer<C, J, X>, StageError> {
         OnceLayer::new(self)
     }

@@ -1,7 +1,8 @@
 //! Pipelines, which combine policies around a call.
 //!
-//! List the policies in [`Stages`], outermost first, and build one [`Pipeline`] per dependency. [`Call::classify`]
-//! classifies results, and [`Gate`] is the trait for custom admission policies. The example needs the `tokio` feature.
+//! List the policies in [`Stages`], outermost first, and build one [`Pipeline`] per dependency.
+//! [`Call::classify`] classifies results, and [`Gate`] is the trait for custom admission policies. The
+//! example needs the `tokio` feature.
 //!
 //! # Example
 //!
@@ -50,7 +51,8 @@
 // | The call's one timer | `sleeping` |
 // | Concurrency permits that outlive the call | `kept` |
 
-// Rustdoc lists the methods of `Pipeline` in the order of these modules. The blank lines keep rustfmt from sorting them.
+// Rustdoc lists the methods of `Pipeline` in the order of these modules. The blank lines keep rustfmt from
+// sorting them.
 mod plan;
 
 mod call;
@@ -94,20 +96,22 @@ use quorate_core::{Outcome, Time};
 
 /// Runs calls through a list of policies, such as timeouts, retries and a circuit breaker.
 ///
-/// Build one per dependency from [`Stages`] and share it between tasks. Use [`call`](Self::call) for async code,
-/// [`call_blocking`](Self::call_blocking) for threads, or `PipelineLayer` (feature `tower`) for services. By default
-/// any `Err` counts as a server failure; use [`Call::classify`] to exclude client errors.
+/// Build one per dependency from [`Stages`] and share it between tasks. Use [`call`](Self::call) for async
+/// code, [`call_blocking`](Self::call_blocking) for threads, or `PipelineLayer` (feature `tower`) for
+/// services. By default any `Err` counts as a server failure; use [`Call::classify`] to exclude client
+/// errors.
 ///
 /// See the [module documentation](self#example) for an example.
 ///
 /// # Guarantees
 ///
-/// - Each admission policy ([`Gate`]) that admitted a call is released exactly once, even if the future is dropped.
-/// - Rejections by the pipeline's policies are not server failures, and are not retried by default. Time spent waiting
-///   at those policies is not server latency.
-/// - A stage timeout counts as a server failure. Expiry of the caller's deadline ([`Call::until`]) does not, nor does
-///   an attempt that the overall timeout ends before its own. Give attempts a timeout so that a hung server is
-///   detected.
+/// - Each admission policy ([`Gate`]) that admitted a call is released exactly once, even if the future is
+///   dropped.
+/// - Rejections by the pipeline's policies are not server failures, and are not retried by default. Time
+///   spent waiting at those policies is not server latency.
+/// - A stage timeout counts as a server failure. Expiry of the caller's deadline ([`Call::until`]) does not,
+///   nor does an attempt that the overall timeout ends before its own. Give attempts a timeout so that a hung
+///   server is detected.
 /// - An operation that fails at [`CallContext::deadline`] is treated as timed out.
 /// - No attempt starts at or after its deadline, even if a timer fires late.
 /// - Budgets are credited when the first attempt starts, so rejected calls earn no retries.
@@ -116,9 +120,9 @@ use quorate_core::{Outcome, Time};
 ///
 /// # Cost
 ///
-/// A call reads the clock once if it succeeds immediately and nothing measures latency. Failures and waits add reads,
-/// as do time windows for tower and blocking calls. The pipeline allocates only for hedges, and sets no timer for a
-/// call that is ready on its first poll.
+/// A call reads the clock once if it succeeds immediately and nothing measures latency. Failures and waits
+/// add reads, as do time windows for tower and blocking calls. The pipeline allocates only for hedges, and
+/// sets no timer for a call that is ready on its first poll.
 #[doc(alias("middleware", "policy wrap"))]
 pub struct Pipeline<C> {
     name: Box<str>,
@@ -141,9 +145,9 @@ pub struct CallContext {
     pub caller: Caller,
     /// When this request times out. Propagate it downstream.
     ///
-    /// A failure up to 1 ms before the deadline counts as its expiry. If the operation stops earlier to allow for
-    /// network delay, classify that as [`Failure::timeout`]. It then counts as expiry in the last quarter of the
-    /// allowed time, and as a server failure before that.
+    /// A failure up to 1 ms before the deadline counts as its expiry. If the operation stops earlier to allow
+    /// for network delay, classify that as [`Failure::timeout`]. It then counts as expiry in the last quarter
+    /// of the allowed time, and as a server failure before that.
     pub deadline: Deadline,
     /// Whether a retry or hedge may follow, so the request data must be kept.
     pub may_repeat: bool,
@@ -180,16 +184,18 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// An answer that is no failure of the server, such as a bad request, not found or permission denied. This constant can
-    /// be used in patterns.
+    /// An answer that is no failure of the server, such as a bad request, not found or permission denied.
+    /// This constant can be used in patterns.
     ///
-    /// It is returned without a retry. Circuit breakers and client-side throttles count it as a success, because
-    /// the server has answered. Adaptive limits and timeouts do not sample it, because such an answer may take less work.
+    /// It is returned without a retry. Circuit breakers and client-side throttles count it as a success,
+    /// because the server has answered. Adaptive limits and timeouts do not sample it, because such an answer
+    /// may take less work.
     #[doc(alias = "Neither")]
     pub const IGNORE: Self = Self::Neither;
 }
 
-/// A result classifier. Closures from `&Result<T, E>` to [`Verdict`] implement it; see [`Call::classify`] for an example.
+/// A result classifier. Closures from `&Result<T, E>` to [`Verdict`] implement it; see [`Call::classify`] for
+/// an example.
 #[doc(alias("classifier", "retry predicate"))]
 pub trait Judge<T, E> {
     /// Classifies one result.
@@ -268,8 +274,8 @@ impl<C: Clock> Pipeline<C> {
         Ok(())
     }
 
-    /// Returns likely mistakes in the stages. They are also passed to [`Observer::warn`](crate::Observer::warn) when
-    /// the stages are installed.
+    /// Returns likely mistakes in the stages. They are also passed to
+    /// [`Observer::warn`](crate::Observer::warn) when the stages are installed.
     pub fn warnings(&self) -> Vec<StageWarning> {
         self.plan.load().warnings.clone()
     }

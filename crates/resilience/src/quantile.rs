@@ -30,17 +30,17 @@ use crate::sync::{AtomicU64, Ordering};
 ///
 /// # Guarantees
 ///
-/// - An estimate is at least the exact quantile of its samples and at most 1/32 plus 1 µs above it. Samples are clamped
-///   to between 1 µs and 1 hour.
+/// - An estimate is at least the exact quantile of its samples and at most 1/32 plus 1 µs above it. Samples
+///   are clamped to between 1 µs and 1 hour.
 /// - The window covers the last one to two spans. There is no estimate with fewer than 20 samples.
-/// - Clock steps are handled as described on [`Clock`](crate::Clock), with a tolerance of 1 s or one span, whichever is
-///   longer.
+/// - Clock steps are handled as described on [`Clock`](crate::Clock), with a tolerance of 1 s or one span,
+///   whichever is longer.
 ///
 /// # Cost
 ///
-/// 16 KiB. Recording is two atomic additions. The estimate is cached, and recomputed for a span's first 20 samples,
-/// then once per 64 samples, and when read at an age above 1/16 of the span. Samples that race with a window rotation
-/// may be lost.
+/// 16 KiB. Recording is two atomic additions. The estimate is cached, and recomputed for a span's first 20
+/// samples, then once per 64 samples, and when read at an age above 1/16 of the span. Samples that race with
+/// a window rotation may be lost.
 #[doc(alias("percentile", "histogram"))]
 pub struct Quantile {
     quantile: Rate,

@@ -1,11 +1,12 @@
 //! Retries with exponential backoff and jitter, and retry budgets.
 //!
-//! [`RetryPolicy`] decides whether and when to retry. A budget bounds the extra load: use [`RetryBudget`] (Finagle),
-//! [`ThrottleBudget`] (gRPC) or [`TokenBudget`] (AWS).
+//! [`RetryPolicy`] decides whether and when to retry. A budget bounds the extra load: use [`RetryBudget`]
+//! (Finagle), [`ThrottleBudget`] (gRPC) or [`TokenBudget`] (AWS).
 //!
-//! With the `tokio` feature, `retry_if(|| fetch(), |error| error.is_timeout()).await` retries an async function and returns
-//! its own error. `retry` also reports why retries stopped. `RetryPolicy::run_if` and `run` do the same with your
-//! settings, and `retry_if_mut` lends `&mut self` to each attempt. The example drives one call's [`Attempts`] without a runtime.
+//! With the `tokio` feature, `retry_if(|| fetch(), |error| error.is_timeout()).await` retries an async
+//! function and returns its own error. `retry` also reports why retries stopped. `RetryPolicy::run_if` and
+//! `run` do the same with your settings, and `retry_if_mut` lends `&mut self` to each attempt. The example
+//! drives one call's [`Attempts`] without a runtime.
 //!
 //! # Example
 //!
@@ -70,7 +71,8 @@ pub use quorate_core::{Backoff, Jitter, Rng};
 pub struct RetryConfig {
     /// Maximum attempts including the first, at least 1. Default: 3.
     ///
-    /// Nested retries multiply: three layers of 4 attempts make 64 calls. Retry in one layer, or share a budget.
+    /// Nested retries multiply: three layers of 4 attempts make 64 calls. Retry in one layer, or share a
+    /// budget.
     #[doc(alias("max_attempts", "max_retries"))]
     pub attempts: u32,
     /// Initial backoff delay, before jitter. Default: 50 ms.
@@ -83,11 +85,12 @@ pub struct RetryConfig {
     pub jitter: Jitter,
     /// Time limit for all attempts and backoff delays together, above zero. Default: 30 s.
     ///
-    /// No retry is scheduled that could not start in time. The default value does not end a running attempt; for a hard
-    /// limit of 30 s, add [`Stages::timeout`](crate::Stages::timeout). A pipeline enforces any other value like a timeout
-    /// around the retry stage. In your own loop, enforce [`Attempts::end`].
+    /// No retry is scheduled that could not start in time. The default value does not end a running attempt;
+    /// for a hard limit of 30 s, add [`Stages::timeout`](crate::Stages::timeout). A pipeline enforces any
+    /// other value like a timeout around the retry stage. In your own loop, enforce [`Attempts::end`].
     ///
-    /// A longer timeout stage conflicts with it; see [`StageWarning::TimeoutAboveTotal`](crate::StageWarning).
+    /// A longer timeout stage conflicts with it; see
+    /// [`StageWarning::TimeoutAboveTotal`](crate::StageWarning).
     pub total: Duration,
 }
 
@@ -125,8 +128,8 @@ impl RetryConfig {
 
 /// A retry policy with exponential backoff, jitter, server hints and an optional retry budget.
 ///
-/// Call `run_if` or `run` (feature `tokio`), pass it to [`Stages::retry`](crate::Stages::retry), or write your own loop with one
-/// [`Attempts`] per call.
+/// Call `run_if` or `run` (feature `tokio`), pass it to [`Stages::retry`](crate::Stages::retry), or write
+/// your own loop with one [`Attempts`] per call.
 ///
 /// See the [module documentation](self#example) for an example.
 ///
@@ -137,8 +140,8 @@ impl RetryConfig {
 /// - If a delay would reach the deadline or [`RetryConfig::total`], the call fails immediately.
 /// - A server's [`Hint`] to wait or stop is obeyed.
 /// - Each call credits the budget once. A retry is charged only after all other checks pass.
-/// - Local rejections are retried only with [`retrying_own_rejections`](Self::retrying_own_rejections), because that
-///   adds load to the limiter.
+/// - Local rejections are retried only with [`retrying_own_rejections`](Self::retrying_own_rejections),
+///   because that adds load to the limiter.
 #[doc(alias("retry", "retries"))]
 #[derive(Clone)]
 pub struct RetryPolicy {
@@ -150,8 +153,8 @@ pub struct RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// Creates a policy for non-idempotent calls. Add a budget with [`with_budget`](Self::with_budget) before using it
-    /// in a pipeline.
+    /// Creates a policy for non-idempotent calls. Add a budget with [`with_budget`](Self::with_budget) before
+    /// using it in a pipeline.
     ///
     /// # Errors
     ///

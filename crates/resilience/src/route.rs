@@ -1,8 +1,8 @@
 //! Connects retries to the balancers of `quorate-balance`. It is not part of the API.
 //!
-//! `ClientLayer` puts an [`Attempt`] in each request's extensions, where `Balance::http` finds it. `Balance::new` takes requests
-//! of any type and so cannot read extensions. For that form, the attempt is also the [current](Attempt::with_current) one while
-//! the layer calls or polls its inner service.
+//! `ClientLayer` puts an [`Attempt`] in each request's extensions, where `Balance::http` finds it.
+//! `Balance::new` takes requests of any type and so cannot read extensions. For that form, the attempt is
+//! also the [current](Attempt::with_current) one while the layer calls or polls its inner service.
 
 mod race;
 mod tokens;
@@ -25,8 +25,8 @@ const HEDGE_DELAY_MIN: Duration = Duration::from_secs(10);
 /// How long a hedge that has no budget, token or backend waits before it asks again.
 pub const HEDGE_RECHECK: Duration = Duration::from_secs(1);
 
-/// After so many failures in a row, a server counts as out of service for the retry budget. It is the default for an
-/// ejection, but fixed, so that an outage is noticed where nothing is ejected too.
+/// After so many failures in a row, a server counts as out of service for the retry budget. It is the default
+/// for an ejection, but fixed, so that an outage is noticed where nothing is ejected too.
 pub const OUTAGE_FAILURES: u32 = 5;
 
 /// How long an attempt waits before a hedge: its share of the call's time, and at least 10 s.
@@ -65,7 +65,8 @@ impl Repeat {
 
     /// Whether a call that may be hedged pays a token for this retry.
     ///
-    /// After the inner client's own timeout, the server may still work on the request. The retry then loads it as a hedge does.
+    /// After the inner client's own timeout, the server may still work on the request. The retry then loads
+    /// it as a hedge does.
     pub fn needs_token(&self, failure: &Failure) -> bool {
         failure.is_timeout() && !self.is_unsent && self.target != Target::Working
     }
@@ -95,7 +96,8 @@ pub trait Backends: Send + Sync {
     /// Whether each backend is out of service, or has failed often enough for an ejection.
     fn is_outage(&self) -> bool;
 
-    /// Records a response that the layer has classified as a failure. `is_shed` says that it names a time for a retry.
+    /// Records a response that the layer has classified as a failure. `is_shed` says that it names a time for
+    /// a retry.
     fn record_error(&self, backend: Backend, is_shed: bool);
 
     /// Records that a later attempt was answered while this backend was still silent.
@@ -203,7 +205,8 @@ impl Route {
 
     /// Records the latest attempt's `failure`, and describes the retry that would follow it.
     pub(crate) fn record_failure(&self, failure: &Failure) -> Repeat {
-        // A response shows that the request has reached a server, even if the classifier knows that it had no effect.
+        // A response shows that the request has reached a server, even if the classifier knows that it had no
+        // effect.
         let is_unsent = self.latest().is_none() && failure.outcome() == Outcome::NotDone;
         let is_outage = is_unsent && self.record_unsent();
         let mut repeat = Repeat { target: self.target(), is_unsent, is_outage, lacks_token: false };
@@ -221,7 +224,8 @@ impl Route {
         self.0.unsent_in_a_row.fetch_update(Relaxed, Relaxed, count).is_err()
     }
 
-    /// Whether a hedge has a backend that is in service. Without a balancer, nothing says that the server is not.
+    /// Whether a hedge has a backend that is in service. Without a balancer, nothing says that the server is
+    /// not.
     pub(crate) fn has_in_service(&self) -> bool {
         self.balancer().is_none_or(|balancer| balancer.has_in_service())
     }
@@ -279,7 +283,8 @@ impl Attempt {
         history.waiting[self.index] = None;
     }
 
-    /// Tells the balancer what the response says about its backend, and about the attempts that it has overtaken.
+    /// Tells the balancer what the response says about its backend, and about the attempts that it has
+    /// overtaken.
     pub fn end_with_response(&self, answer: Answer) {
         let unsent_in_a_row = &self.route.0.unsent_in_a_row;
         if unsent_in_a_row.load(Relaxed) > 0 {
@@ -314,7 +319,8 @@ impl Attempt {
         HAS_CURRENT.with(Cell::get)
     }
 
-    /// Runs `work` with the attempt that a retry layer is running on this thread. A balancer within `work` does not see it.
+    /// Runs `work` with the attempt that a retry layer is running on this thread. A balancer within `work`
+    /// does not see it.
     pub fn with_current<T>(work: impl FnOnce(Option<&Self>) -> T) -> T {
         let scope = Scope::enter(None);
         work(scope.outer.as_ref())

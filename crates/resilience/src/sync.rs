@@ -48,8 +48,8 @@ pub(crate) fn relax() {
     loom::thread::yield_now();
 }
 
-/// Exponential spin backoff after a failed compare-and-swap, up to a few hundred nanoseconds. It leaves the cache line
-/// to the winner, which raises throughput under contention.
+/// Exponential spin backoff after a failed compare-and-swap, up to a few hundred nanoseconds. It leaves the
+/// cache line to the winner, which raises throughput under contention.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct SpinBackoff(u32);
 

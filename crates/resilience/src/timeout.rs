@@ -1,7 +1,7 @@
 //! Adaptive timeouts and deadline propagation.
 //!
-//! [`AdaptiveTimeout`] follows recent latencies, and [`Deadline`] passes the remaining time to downstream services.
-//! For a fixed timeout, use [`Stages::timeout`](crate::Stages::timeout).
+//! [`AdaptiveTimeout`] follows recent latencies, and [`Deadline`] passes the remaining time to downstream
+//! services. For a fixed timeout, use [`Stages::timeout`](crate::Stages::timeout).
 //!
 //! # Example
 //!
@@ -77,8 +77,8 @@ impl TimeoutConfig {
 
 /// A timeout that is a multiple of a recent latency percentile.
 ///
-/// A timed-out call is recorded as twice the time waited. With successes alone, the timeout could not grow when the
-/// server slows down.
+/// A timed-out call is recorded as twice the time waited. With successes alone, the timeout could not grow
+/// when the server slows down.
 ///
 /// See the [module documentation](self#example) for an example.
 pub struct AdaptiveTimeout {

@@ -231,8 +231,8 @@ fn min_rtt_ramps_up_shrinks_and_measures_again() {
         seen.extend(Some(law.limit()).filter(|limit| Some(limit) != seen.last()));
     }
     assert_eq!(seen, [3, 5, 8, 13, 20, 30, 43, 61, 84]);
-    // The callee is permanently ten times slower. The limit falls to its minimum, and five windows later the baseline
-    // is measured again.
+    // The callee is permanently ten times slower. The limit falls to its minimum, and five windows later the
+    // baseline is measured again.
     let before = now;
     while !law.is_measuring() {
         now = drive(&mut law, now, 1, 100);

@@ -96,7 +96,8 @@ proptest! {
         let (mut now, mut newest, mut gone_back) = (100_000_000_000_u64, 0, 0);
         for (failed, slow, kind, step) in calls {
             now = moved(now, kind, step);
-            // A backward step counts as no time. After one longer than the window, time resumes from the new value.
+            // A backward step counts as no time. After one longer than the window, time resumes from the new
+            // value.
             let behind = (newest * slice).saturating_sub(now + gone_back);
             gone_back += if behind > apart { behind } else { 0 };
             newest = newest.max((now + gone_back) / slice);

@@ -209,7 +209,8 @@ proptest! {
             } else if budget.withdraw(at(now)) {
                 withdrawals.push(now);
             }
-            // In any interval, the withdrawals are at most the deposits of that interval and of the span before it.
+            // In any interval, the withdrawals are at most the deposits of that interval and of the span
+            // before it.
             for from in withdrawals.iter().rev().take(20) {
                 let used = withdrawals.iter().filter(|at| *at >= from).count();
                 let made = deposits.iter().filter(|at| **at + 10_000 > *from).count();

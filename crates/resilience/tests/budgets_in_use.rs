@@ -28,7 +28,8 @@ fn a_pipeline_retries_while_grpcs_throttle_allows_it() {
         let call = policy.call(|_| ready(Err::<(), _>("no"))).judged(not_done);
         attempts.push(run(&clock, call).expect_err("it fails").attempts());
     }
-    // Ten tokens: two calls of two failures leave six; the third call's first failure leaves five, half of ten.
+    // Ten tokens: two calls of two failures leave six; the third call's first failure leaves five, half of
+    // ten.
     assert_eq!((attempts, budget.tokens()), (vec![2, 2, 1, 1], 4_000));
     for _ in 0..3 {
         assert!(run(&clock, policy.call(|_| ready(Ok::<_, &str>(()))).judged(not_done)).is_ok());

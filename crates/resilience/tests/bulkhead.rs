@@ -247,7 +247,8 @@ fn a_partition_with_a_reservation_is_first_when_permits_are_fewer_than_partition
 fn an_infrequent_partition_gets_its_share() {
     for every in [200, 900, 1_100, 1_500, 3_000, 10_000, 25_000] {
         let bulkhead = parted(10, &[1, 1]);
-        // The busy partition takes every permit it can, for 50 to 149 ms each. The quiet one wants one of its five.
+        // The busy partition takes every permit it can, for 50 to 149 ms each. The quiet one wants one of its
+        // five.
         let (mut loud, mut asked, mut got) = (Vec::new(), 0, 0);
         for now in 1_000..1_000 + 40 * every {
             loud.retain(|(until, _)| *until > now);
@@ -492,7 +493,8 @@ proptest! {
             prop_assert_eq!(bulkhead.in_use() as usize, held.len());
             prop_assert_eq!(bulkhead.queued(), waiting.len());
             prop_assert!(waiting.len() <= 4.max(partitions));
-            // A permit may be free beside a waiter only if it is reserved for another partition, for at most a minute.
+            // A permit may be free beside a waiter only if it is reserved for another partition, for at most
+            // a minute.
             if bulkhead.in_use() < bulkhead.limit() && !waiting.is_empty() {
                 let out = |partition| held.iter().filter(|permit| permit.partition() == partition).count() as u32;
                 let waits = |partition| waiting.iter().any(|entering: &Entering<_>| entering.partition() == partition);

@@ -83,7 +83,8 @@ impl Fleet {
         (self.owner() + 1) % NODES.len()
     }
 
-    /// Offers checks of `KEY` at a steady rate, each on a random node by these weights. No check waits for another.
+    /// Offers checks of `KEY` at a steady rate, each on a random node by these weights. No check waits for
+    /// another.
     async fn offer(&self, per_second: u32, weights: [u64; 5], time: Duration) -> Tally {
         let tally = Arc::new(Mutex::new(Tally::default()));
         let messages_before = self.messages.load(Ordering::Relaxed);

@@ -2,7 +2,8 @@
 
 use quorate_resilience::{Health, HealthConfig, NodeId, Rate, Time};
 
-/// Five hosts get ten calls a second each. Returns the start and length in seconds of each ejection of host 0.
+/// Five hosts get ten calls a second each. Returns the start and length in seconds of each ejection of
+/// host 0.
 fn ejections(seconds: u64, reaches_ejected: bool, fails: impl Fn(u64) -> Option<bool>) -> Vec<(u64, u64)> {
     let mut health =
         Health::new(HealthConfig { checks: None, ..HealthConfig::default() }).expect("valid config");

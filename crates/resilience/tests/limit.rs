@@ -438,12 +438,14 @@ proptest! {
     ) {
         let quota = quota(permits, burst);
         let (limiter, keyed) = (RateLimiter::new(quota), KeyedLimiter::new(quota, 1, 3).expect("in range"));
-        // A permit in nanoseconds; the clock; the newest permit, and when the next would come without a burst.
+        // A permit in nanoseconds; the clock; the newest permit, and when the next would come without a
+        // burst.
         let interval = 1_000_000_000 / u64::from(permits);
         let (mut clock, mut gone_back, mut newest, mut arrival) = (1_000_000_000_000_000_u64, 0, 0, 0);
         for (on, back, what, wanted) in steps {
             clock += on * interval / 1_000;
-            // Some readings are late or from a slower clock, and occasionally the clock is set back permanently.
+            // Some readings are late or from a slower clock, and occasionally the clock is set back
+            // permanently.
             clock -= if what == 0 { 3_600_000_000 * back } else { 0 };
             let read = clock - if what > 8 { back * 1_000_000 } else { 0 };
             let behind = u64::saturating_sub(newest, read + gone_back);
@@ -469,8 +471,8 @@ proptest! {
         let (mut granted, mut of_key, mut has_jumped) = (0_u64, 0_u64, false);
         for (turn, step) in steps.into_iter().enumerate() {
             now = now.saturating_add_signed(step);
-            // After a backward jump of over a second, time may have restarted anywhere. Before that, only a new maximum
-            // counts.
+            // After a backward jump of over a second, time may have restarted anywhere. Before that, only a
+            // new maximum counts.
             has_jumped |= now + 1_000 < newest;
             if turn > 0 {
                 forward += if has_jumped { step.max(0) as u64 } else { now.saturating_sub(newest) };
@@ -503,7 +505,8 @@ proptest! {
 
 #[test]
 fn the_wrap_of_a_limiters_time_forgives_nothing() {
-    // A nanosecond is four units of 64 bits under this quota, so the third permit is the next at exactly zero.
+    // A nanosecond is four units of 64 bits under this quota, so the third permit is the next at exactly
+    // zero.
     let limiter = RateLimiter::new(Quota::per_second(1_000_000_000, 10).expect("the quota is right"));
     let now = Time::from_nanos((1 << 62) - 3);
     (0..3).for_each(|_| assert!(limiter.check(now).is_ok()));

@@ -22,7 +22,8 @@ fn paced(limiter: &Arc<RateLimiter>) -> Stages {
     Stages::new().paced(PacedLimiter::new(limiter.clone(), 5 * SECOND))
 }
 
-/// Makes 20 calls a second for a minute, through each list of stages in turn. Returns when the served calls started.
+/// Makes 20 calls a second for a minute, through each list of stages in turn. Returns when the served calls
+/// started.
 async fn served(clock: TokioClock, stages: &[Stages], leave_after: Duration) -> Vec<Time> {
     let build =
         |stages: &Stages| Arc::new(Pipeline::new("test", clock, stages.clone()).expect("valid stages"));

@@ -232,8 +232,8 @@ fn a_limit_behind_a_pace_runs_on_while_attempts_are_refused() {
     let policy = pipeline(&clock, stages);
     limiter.check(clock.now()).expect("it is the first");
     let error = run(&clock, policy.call(|_| ready(Ok::<_, ()>(())))).expect_err("it is refused");
-    // The call is delayed for 100 ms, attempted then and 50 ms later, but not after 100 more, which is past its
-    // deadline.
+    // The call is delayed for 100 ms, attempted then and 50 ms later, but not after 100 more, which is past
+    // its deadline.
     assert_eq!(error.attempts(), 2);
 }
 

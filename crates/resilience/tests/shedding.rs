@@ -534,8 +534,8 @@ proptest! {
         let mut permits = 0;
         for (number, (step, tenant, cost, patience)) in steps.into_iter().enumerate() {
             now = now.saturating_add_signed(step);
-            // After a backward jump of over a second, time may have restarted anywhere. Before that, only a new maximum
-            // counts.
+            // After a backward jump of over a second, time may have restarted anywhere. Before that, only a
+            // new maximum counts.
             has_jumped |= now + 1_000 < newest;
             if number > 0 {
                 forward += if has_jumped { step.max(0) as u64 } else { now.saturating_sub(newest) };

@@ -1,4 +1,5 @@
-//! Sliding windows, at their boundaries, and against naive oracles under clocks that stand still, jump and go back.
+//! Sliding windows, at their boundaries, and against naive oracles under clocks that stand still, jump and go
+//! back.
 
 use std::collections::VecDeque;
 use std::time::Duration;

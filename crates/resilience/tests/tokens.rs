@@ -72,7 +72,8 @@ fn sending(in_a_half_second: u64, until: u64) -> CubicRate {
 
 #[test]
 fn cubic_measures_by_half_seconds_and_smooths_by_eight_tenths() {
-    // Five in each half second are ten a second; the first bucket that ends is of six, the one that ends it among them.
+    // Five in each half second are ten a second; the first bucket that ends is of six, the one that ends it
+    // among them.
     let mut rate = sending(5, 500);
     rate.response(Time::from_millis(500), true);
     // (5 + 1) / 0.5 s, of which 0.8 count beside 0.2 of nothing; and seven tenths of that.

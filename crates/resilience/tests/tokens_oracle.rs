@@ -71,7 +71,8 @@ proptest! {
                 9 => now += 10 * step,
                 _ => now = now.saturating_sub(5 * step),
             }
-            // A backward step counts as no time. After one longer than a span, time resumes from the new value.
+            // A backward step counts as no time. After one longer than a span, time resumes from the new
+            // value.
             let behind = (newest / SPAN * SPAN).saturating_sub(now + gone_back);
             gone_back += if behind > SPAN { behind } else { 0 };
             newest = newest.max(now + gone_back);

@@ -1,5 +1,5 @@
-//! Draws a ring before and after a node joins, compared with `hash % n`. Writes SVG to the named file or to standard
-//! output.
+//! Draws a ring before and after a node joins, compared with `hash % n`. Writes SVG to the named file or to
+//! standard output.
 
 #![warn(deprecated_in_future)]
 

@@ -11,12 +11,12 @@ use crate::{Error, KeyHash, Node, Placement, PlacementId, distinct};
 
 /// AnchorHash: consistent hashing with minimal movement, arbitrary removal and near-constant lookup time.
 ///
-/// Implements algorithm 3 of Mendelson, Vargaftik, Barabash, Lorenz, Keslassy and Orda 2020, "AnchorHash: a scalable
-/// consistent hash". The capacity is fixed and nodes have no weights. A lookup takes `1 + ln(capacity / nodes)`
-/// expected steps, so a capacity of twice the node count is cheap.
+/// Implements algorithm 3 of Mendelson, Vargaftik, Barabash, Lorenz, Keslassy and Orda 2020, "AnchorHash: a
+/// scalable consistent hash". The capacity is fixed and nodes have no weights. A lookup takes
+/// `1 + ln(capacity / nodes)` expected steps, so a capacity of twice the node count is cheap.
 ///
-/// Placement depends on history. Processes agree only if they apply the same changes in the same order, or share the
-/// state through [`encode`](Self::encode).
+/// Placement depends on history. Processes agree only if they apply the same changes in the same order, or
+/// share the state through [`encode`](Self::encode).
 ///
 /// ```
 /// use quorate_ring::{Anchor, NodeId};
@@ -38,10 +38,10 @@ use crate::{Error, KeyHash, Node, Placement, PlacementId, distinct};
 /// - A key hash `h` starts at bucket `below(h, capacity)`.
 /// - A removed bucket `b` replaces `h` with the XOR of the two halves of the 128-bit product
 ///   `(h ^ (b + 1) · 0x9e3779b97f4a7c15) · 0xd6e8feb86659fd93`, and the lookup continues as in the paper.
-/// - The initial nodes take the buckets from 0 in ID order. The rest count as removed, highest first. A joining node
-///   takes the most recently removed bucket.
-/// - Replicas are the owners of successive hashes `mix(h + 0x9e3779b97f4a7c15)`. After 32 consecutive repeats, the
-///   remaining nodes follow in ID order.
+/// - The initial nodes take the buckets from 0 in ID order. The rest count as removed, highest first. A
+///   joining node takes the most recently removed bucket.
+/// - Replicas are the owners of successive hashes `mix(h + 0x9e3779b97f4a7c15)`. After 32 consecutive
+///   repeats, the remaining nodes follow in ID order.
 #[doc(alias("AnchorHash"))]
 #[derive(Clone, Debug)]
 pub struct Anchor {
@@ -71,8 +71,8 @@ impl Anchor {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] if `capacity` is outside 1 to 2²⁴, [`Error::TooManyNodes`] if the nodes exceed it, or
-    /// [`Error::DuplicateNode`].
+    /// [`Error::Config`] if `capacity` is outside 1 to 2²⁴, [`Error::TooManyNodes`] if the nodes exceed it,
+    /// or [`Error::DuplicateNode`].
     pub fn new<N: Into<NodeId>>(capacity: u32, nodes: impl IntoIterator<Item = N>) -> Result<Self, Error> {
         let nodes = sorted(nodes.into_iter().map(|id| Node::from(id.into())))?;
         let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
@@ -82,7 +82,8 @@ impl Anchor {
         Ok(anchor)
     }
 
-    /// Creates an anchor whose first `nodes` buckets work. The others count as removed, from the last one down.
+    /// Creates an anchor whose first `nodes` buckets work. The others count as removed, from the last one
+    /// down.
     fn blank(capacity: u32, nodes: usize) -> Result<Self, Error> {
         if !(1..=CAPACITY_MAX).contains(&capacity) {
             return Err(Error::Config { field: "capacity", reason: "must be 1 to 2^24" });
@@ -124,8 +125,8 @@ impl Anchor {
         let mut hash = hash.get();
         let mut at = below(hash, self.buckets.len() as u32);
         let mut after = self.buckets[at as usize].after;
-        // Whether a bucket works is unpredictable, so the first hops are computed without branches. They apply only if
-        // the bucket is removed and its target outlived it.
+        // Whether a bucket works is unpredictable, so the first hops are computed without branches. They
+        // apply only if the bucket is removed and its target outlived it.
         for _ in 0..HOPS {
             let rehashed = rehash(hash, at);
             let next = below(rehashed, after);
@@ -232,8 +233,9 @@ impl Anchor {
 
     /// Encodes the nodes and the removal history.
     ///
-    /// Uses the framing of [`Ring::encode`](crate::Ring::encode) with the magic `QA`. The body holds the epoch, the
-    /// capacity, the counted list of removed buckets in removal order, and the node IDs in bucket order.
+    /// Uses the framing of [`Ring::encode`](crate::Ring::encode) with the magic `QA`. The body holds the
+    /// epoch, the capacity, the counted list of removed buckets in removal order, and the node IDs in bucket
+    /// order.
     pub fn encode(&self) -> Vec<u8> {
         let mut writer = Writer::new(Kind::Anchor, PlacementId::V1);
         writer.number(self.epoch);
@@ -250,13 +252,13 @@ impl Anchor {
         writer.finish()
     }
 
-    /// Decodes the output of [`encode`](Self::encode). Memory is bounded for untrusted input: a bucket takes at least
-    /// one input byte and at most 60 bytes of memory.
+    /// Decodes the output of [`encode`](Self::encode). Memory is bounded for untrusted input: a bucket takes
+    /// at least one input byte and at most 60 bytes of memory.
     ///
     /// # Errors
     ///
-    /// [`Error::Encoding`] for corrupt input, an unknown version or an impossible history, [`Error::DuplicateNode`], or
-    /// [`Error::Config`] for a capacity of 0.
+    /// [`Error::Encoding`] for corrupt input, an unknown version or an impossible history,
+    /// [`Error::DuplicateNode`], or [`Error::Config`] for a capacity of 0.
     pub fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let (mut reader, _) = Reader::open(bytes, Kind::Anchor)?;
         let epoch = reader.number()?;
@@ -304,8 +306,8 @@ impl Placement for Anchor {
     }
 }
 
-/// The hash that redirects a key from a removed bucket. It is one folded multiplication, because it is on a chain of
-/// dependent loads. Frozen as part of [`PlacementId::V1`].
+/// The hash that redirects a key from a removed bucket. It is one folded multiplication, because it is on a
+/// chain of dependent loads. Frozen as part of [`PlacementId::V1`].
 #[inline]
 fn rehash(hash: u64, bucket: u32) -> u64 {
     let salted = hash ^ (u64::from(bucket) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);

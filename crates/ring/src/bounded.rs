@@ -11,13 +11,13 @@ use crate::{Error, KeyHash, Ring};
 
 /// Consistent hashing with bounded loads: limits each node to `1 + c` times its share of in-flight requests.
 ///
-/// Based on Mirrokni, Thorup and Zadimoghaddam 2018, "Consistent hashing with bounded loads". A node's limit is `1 + c`
-/// times its weighted share of all in-flight requests, including the new one, rounded up. If the key's owner is full,
-/// the key is rehashed, for up to 16 tries in total, and then the first node with room is used. The paper forwards to
-/// the next node instead, which can cause cascading overflow.
+/// Based on Mirrokni, Thorup and Zadimoghaddam 2018, "Consistent hashing with bounded loads". A node's limit
+/// is `1 + c` times its weighted share of all in-flight requests, including the new one, rounded up. If the
+/// key's owner is full, the key is rehashed, for up to 16 tries in total, and then the first node with room
+/// is used. The paper forwards to the next node instead, which can cause cascading overflow.
 ///
-/// The counters are lock-free, so threads can share one instance. A request counts until its [`Held`] or [`HeldOwned`]
-/// guard is dropped.
+/// The counters are lock-free, so threads can share one instance. A request counts until its [`Held`] or
+/// [`HeldOwned`] guard is dropped.
 ///
 /// ```
 /// use quorate_ring::{Bounded, Ring};
@@ -36,11 +36,11 @@ use crate::{Error, KeyHash, Ring};
 ///
 /// # Guarantees
 ///
-/// - An admitted request keeps its node within the limit for a total observed during the call. With several threads,
-///   requests that finish during the call may already have lowered the limit.
+/// - An admitted request keeps its node within the limit for a total observed during the call. With several
+///   threads, requests that finish during the call may already have lowered the limit.
 /// - Admitted requests do not move when the limit falls.
-/// - [`hold`](Self::hold) succeeds if any node has a positive weight, because the limits sum to more than the total. It
-///   retries only when another thread has made progress.
+/// - [`hold`](Self::hold) succeeds if any node has a positive weight, because the limits sum to more than the
+///   total. It retries only when another thread has made progress.
 /// - The same key, ring and loads give the same choice on any machine.
 #[doc(alias("bounded loads", "CHBL", "hot key"))]
 #[derive(Debug)]
@@ -122,8 +122,8 @@ pub struct HeldOwned(Arc<Load>);
 impl Bounded {
     /// Bounds the loads on `ring`, with `c = slack_permille / 1000`. A typical value is 250.
     ///
-    /// Less slack balances better but sends more requests away from their owners. Finding room takes about `1 / c²`
-    /// tries.
+    /// Less slack balances better but sends more requests away from their owners. Finding room takes about
+    /// `1 / c²` tries.
     ///
     /// # Errors
     ///
@@ -146,8 +146,8 @@ impl Bounded {
 
     /// Returns an instance for a new ring that shares this one's in-flight counts, matched by node ID.
     ///
-    /// Replace and drop the old instance, which can still place requests on removed nodes. Requests on removed nodes
-    /// stay in the total until they finish, which raises the other nodes' limits.
+    /// Replace and drop the old instance, which can still place requests on removed nodes. Requests on
+    /// removed nodes stay in the total until they finish, which raises the other nodes' limits.
     pub fn with_ring(&self, ring: Ring) -> Self {
         let known: BTreeMap<NodeId, &Counter> =
             self.nodes.iter().chain(&self.removed).map(|counter| (counter.id, counter)).collect();
@@ -235,14 +235,15 @@ impl Bounded {
             if let Some(at) = self.place(hash, total) {
                 return Ok(&self.nodes[at]);
             }
-            // Every node was full when checked, so concurrent requests raised the bounds or took the room. One of them
-            // made progress, so this loop is lock-free.
+            // Every node was full when checked, so concurrent requests raised the bounds or took the room.
+            // One of them made progress, so this loop is lock-free.
             total = self.total.0.load(Ordering::Acquire).max(1);
             crate::sync::pause();
         }
     }
 
-    /// Tries the owners of the hash and of its rehashes, and then each node once. Returns the index of the node that admits the request.
+    /// Tries the owners of the hash and of its rehashes, and then each node once. Returns the index of the
+    /// node that admits the request.
     fn place(&self, hash: KeyHash, total: u64) -> Option<usize> {
         let mut candidate = hash;
         for _ in 0..REHASHES_MAX {
@@ -266,7 +267,8 @@ impl Bounded {
 
     /// `(1 + c) · total · weight / weights`, as a numerator and a denominator.
     fn share(&self, at: usize, total: u64) -> (u128, u128) {
-        // No overflow: the slack has 17 bits, and the weights 25, because each unit of weight takes a virtual node.
+        // No overflow: the slack has 17 bits, and the weights 25, because each unit of weight takes a virtual
+        // node.
         let weight = u64::from(1000 + self.slack_permille) * u64::from(self.nodes[at].weight);
         (u128::from(weight) * u128::from(total), u128::from(1000 * self.weights))
     }
@@ -278,8 +280,8 @@ impl Bounded {
         counter.map_or(0, |counter| counter.load.count.load(Ordering::Acquire))
     }
 
-    /// Whether the node can be stopped: it was removed or has weight 0, has no in-flight requests, and no older
-    /// instance can still pick it. Call this on the newest instance.
+    /// Whether the node can be stopped: it was removed or has weight 0, has no in-flight requests, and no
+    /// older instance can still pick it. Call this on the newest instance.
     ///
     /// ```
     /// use quorate_ring::{Bounded, NodeId, Ring};
@@ -340,7 +342,8 @@ impl Drop for HeldOwned {
     }
 }
 
-/// The number of hashes to try before scanning the nodes in order. With 25% slack and even load, two or three suffice.
+/// The number of hashes to try before scanning the nodes in order. With 25% slack and even load, two or three
+/// suffice.
 const REHASHES_MAX: u32 = 16;
 
 const SALT: u64 = 0x9e37_79b9_7f4a_7c15;

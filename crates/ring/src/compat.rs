@@ -1,8 +1,8 @@
 //! Placements compatible with ketama, nginx, Envoy, Redis Cluster, Cassandra and Guava.
 //!
-//! Use these when keys must map to the same servers as in another system. Otherwise prefer the types at the crate root:
-//! most of these have slower hashes, more movement or worse balance. Each is checked against the original's test
-//! vectors, and most also against its recorded output.
+//! Use these when keys must map to the same servers as in another system. Otherwise prefer the types at the
+//! crate root: most of these have slower hashes, more movement or worse balance. Each is checked against the
+//! original's test vectors, and most also against its recorded output.
 //!
 //! | Placement | Compatible with | Key hash | Movement on a change |
 //! |---|---|---|---|

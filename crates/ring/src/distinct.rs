@@ -7,8 +7,8 @@ use quorate_core::NodeId;
 use crate::KeyHash;
 use crate::hash::mix;
 
-/// Appends up to `count` distinct nodes: the hash's owner, then the owners of hashes derived from it. After many
-/// attempts without a new node, appends the rest in order. The prefix does not depend on `count`.
+/// Appends up to `count` distinct nodes: the hash's owner, then the owners of hashes derived from it. After
+/// many attempts without a new node, appends the rest in order. The prefix does not depend on `count`.
 pub(crate) fn draw(
     hash: KeyHash,
     count: usize,
@@ -39,8 +39,8 @@ pub(crate) fn draw(
     }
 }
 
-/// The attempts without a new node before the rest are taken in order. It is fixed, so that it is independent of
-/// `count`.
+/// The attempts without a new node before the rest are taken in order. It is fixed, so that it is independent
+/// of `count`.
 const REPEATS_MAX: u32 = 32;
 
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;

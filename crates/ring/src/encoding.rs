@@ -18,8 +18,8 @@ pub(crate) enum Kind {
     Jump = b'J' as isize,
 }
 
-/// The digest of a placement that is determined by one parameter and its weighted nodes, in ID order. It is the xxh3-64
-/// of their encoding.
+/// The digest of a placement that is determined by one parameter and its weighted nodes, in ID order. It is
+/// the xxh3-64 of their encoding.
 pub(crate) fn digest(
     kind: Kind,
     placement: PlacementId,

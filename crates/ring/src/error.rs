@@ -26,9 +26,9 @@ pub enum Error {
         /// The limit.
         max: usize,
     },
-    /// The weights need more virtual nodes than [`POINTS_MAX`](crate::POINTS_MAX) or the decoding limit allows. Lower
-    /// the weights or [`RingConfig::points_per_weight`](crate::RingConfig::points_per_weight), or use
-    /// [`Ring::decode_within`](crate::Ring::decode_within).
+    /// The weights need more virtual nodes than [`POINTS_MAX`](crate::POINTS_MAX) or the decoding limit
+    /// allows. Lower the weights or [`RingConfig::points_per_weight`](crate::RingConfig::points_per_weight),
+    /// or use [`Ring::decode_within`](crate::Ring::decode_within).
     #[error(
         "ring not built: {points} virtual nodes exceed the limit of {max}; \
          lower the weights or `points_per_weight` (for encoded rings, see `Ring::decode_within`)"
@@ -65,8 +65,8 @@ pub enum Error {
         /// The table's current epoch.
         epoch: u64,
     },
-    /// The slot's replicas differ from the move's `before` list. The move was already applied or belongs to another
-    /// table.
+    /// The slot's replicas differ from the move's `before` list. The move was already applied or belongs to
+    /// another table.
     #[error(
         "slot {slot} not moved: its replicas {holders:?} differ from the move's `before` list; plan again"
     )]

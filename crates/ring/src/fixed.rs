@@ -1,8 +1,8 @@
 //! Fixed-point logarithms, which are bit-identical on all machines.
 
-/// `-log2(fraction / 2⁶⁴)` in units of 2⁻⁴⁸, from 0 to 64·2⁴⁸. It is monotonic, which weighted rendezvous needs for
-/// minimal movement. It interpolates linearly between 1,024 table entries per octave, so the slope, and with it a
-/// node's share, is off by at most one in two thousand.
+/// `-log2(fraction / 2⁶⁴)` in units of 2⁻⁴⁸, from 0 to 64·2⁴⁸. It is monotonic, which weighted rendezvous
+/// needs for minimal movement. It interpolates linearly between 1,024 table entries per octave, so the slope,
+/// and with it a node's share, is off by at most one in two thousand.
 pub(crate) fn negative_log2(fraction: u64) -> u64 {
     let fraction = fraction.max(1);
     let zeros = fraction.leading_zeros();
@@ -32,8 +32,8 @@ const fn log2_table() -> [u64; STEPS + 1] {
     table
 }
 
-/// The logarithm of a number in [1, 2), given in units of 2⁻⁶³. Each squaring doubles the logarithm and yields its next
-/// bit.
+/// The logarithm of a number in [1, 2), given in units of 2⁻⁶³. Each squaring doubles the logarithm and
+/// yields its next bit.
 const fn log2(mut number: u64) -> u64 {
     let mut log = 0u64;
     let mut digit = 0;

@@ -12,9 +12,9 @@ use crate::Error;
 
 /// A key's 64-bit hash: xxh3-64 with seed 0, as specified by [`PlacementId`].
 ///
-/// Hash a key once and pass it to the `_of` methods of several placements. The hash is not keyed, so an attacker can
-/// choose keys that overload one node. For untrusted keys, compute a keyed hash such as SipHash and wrap it with
-/// [`new`](Self::new).
+/// Hash a key once and pass it to the `_of` methods of several placements. The hash is not keyed, so an
+/// attacker can choose keys that overload one node. For untrusted keys, compute a keyed hash such as SipHash
+/// and wrap it with [`new`](Self::new).
 ///
 /// ```
 /// use quorate_ring::hashing::KeyHash;
@@ -51,12 +51,12 @@ impl fmt::Debug for KeyHash {
 
 /// The version of the hash functions and placement rules.
 ///
-/// A version's rules do not change with the crate version, features, platform or byte order. Encodings and digests
-/// include it.
+/// A version's rules do not change with the crate version, features, platform or byte order. Encodings and
+/// digests include it.
 ///
-/// Processes agree on owners if they have the same version, placement type, configuration and members. For example,
-/// rings with 160 and 100 virtual nodes per node disagree on many keys. A digest covers all four, so compare digests in
-/// a handshake:
+/// Processes agree on owners if they have the same version, placement type, configuration and members. For
+/// example, rings with 160 and 100 virtual nodes per node disagree on many keys. A digest covers all four, so
+/// compare digests in a handshake:
 ///
 /// ```
 /// use quorate_ring::{Ring, RingConfig};
@@ -71,8 +71,8 @@ impl fmt::Debug for KeyHash {
 /// ```
 ///
 /// [`Rendezvous`](crate::Rendezvous), [`Maglev`](crate::Maglev) and [`Jump`](crate::Jump) also have digests.
-/// [`Anchor`](crate::Anchor) and [`Slots`](crate::Slots) depend on their history, so compare the [`KeyHash`] of their
-/// encodings.
+/// [`Anchor`](crate::Anchor) and [`Slots`](crate::Slots) depend on their history, so compare the [`KeyHash`]
+/// of their encodings.
 ///
 /// # Version 1
 ///

@@ -8,9 +8,9 @@ use crate::{Error, KeyHash, Node, Ring, RingConfig};
 
 /// A consistent hash ring over your own node type, such as `String` or `SocketAddr`.
 ///
-/// A node's *name* is its `Display` text, which must be unique and must not change. Placement depends only on the
-/// names, weights and [`RingConfig`], so it is the same in all processes, on all platforms and across releases. It is
-/// that of a [`Ring`] whose node IDs are the xxh3-64 hashes of the names.
+/// A node's *name* is its `Display` text, which must be unique and must not change. Placement depends only on
+/// the names, weights and [`RingConfig`], so it is the same in all processes, on all platforms and across
+/// releases. It is that of a [`Ring`] whose node IDs are the xxh3-64 hashes of the names.
 ///
 /// ```
 /// use quorate_ring::HashRing;
@@ -29,8 +29,8 @@ use crate::{Error, KeyHash, Node, Ring, RingConfig};
 ///
 /// # Serde
 ///
-/// With the `serde` feature, the ring is stored as its `config` and a list of `nodes`, each with a `node` and a
-/// `weight`. The configuration and weights are optional in the input. Both directions reject more than
+/// With the `serde` feature, the ring is stored as its `config` and a list of `nodes`, each with a `node` and
+/// a `weight`. The configuration and weights are optional in the input. Both directions reject more than
 /// [`Ring::DECODED_POINTS_MAX`] virtual nodes.
 #[derive(Clone)]
 pub struct HashRing<N> {
@@ -152,7 +152,8 @@ impl<N: Display> HashRing<N> {
 }
 
 impl<N> HashRing<N> {
-    /// Returns the key's node, or `None` if no node has a positive weight. For an integer key, pass `to_be_bytes()`.
+    /// Returns the key's node, or `None` if no node has a positive weight. For an integer key, pass
+    /// `to_be_bytes()`.
     ///
     /// ```
     /// use quorate_ring::HashRing;
@@ -168,8 +169,8 @@ impl<N> HashRing<N> {
         self.ring.slot_of(KeyHash::of(key.as_ref())).map(|slot| self.in_slot(slot))
     }
 
-    /// Iterates over the key's preference list: distinct nodes in ring order, primary first. Use `take(n)` for `n`
-    /// replicas, or `find` to skip nodes that are down.
+    /// Iterates over the key's preference list: distinct nodes in ring order, primary first. Use `take(n)`
+    /// for `n` replicas, or `find` to skip nodes that are down.
     ///
     /// ```
     /// use quorate_ring::HashRing;
@@ -203,8 +204,9 @@ impl<N> HashRing<N> {
         self.ring.is_empty()
     }
 
-    /// The underlying ring, for [`Replicas`](crate::Replicas), [`Bounded`](crate::Bounded), [`diff`](crate::diff) and
-    /// [`Ring::digest`]. Translate its IDs with [`id`](Self::id) and [`node`](Self::node).
+    /// The underlying ring, for [`Replicas`](crate::Replicas), [`Bounded`](crate::Bounded),
+    /// [`diff`](crate::diff) and [`Ring::digest`]. Translate its IDs with [`id`](Self::id) and
+    /// [`node`](Self::node).
     pub fn ring(&self) -> &Ring {
         &self.ring
     }

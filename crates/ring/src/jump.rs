@@ -8,8 +8,8 @@ use crate::{Error, KeyHash, NODES_MAX, Placement, PlacementId, distinct};
 /// Jump consistent hash: maps keys to numbered shards without a table.
 ///
 /// Implements Lamping and Veach 2014, "A fast, minimal memory, consistent hash algorithm". The node IDs are
-/// `0..shards`. Shards have no weights and can be added or removed only at the end. Use [`Anchor`](crate::Anchor) if
-/// any node may leave.
+/// `0..shards`. Shards have no weights and can be added or removed only at the end. Use
+/// [`Anchor`](crate::Anchor) if any node may leave.
 ///
 /// ```
 /// use quorate_ring::{Jump, NodeId};
@@ -23,7 +23,8 @@ use crate::{Error, KeyHash, NODES_MAX, Placement, PlacementId, distinct};
 ///
 /// # Placement specification
 ///
-/// The owner is [`jump`] of the key's hash. Replicas are chosen by rehashing, as for [`Anchor`](crate::Anchor).
+/// The owner is [`jump`] of the key's hash. Replicas are chosen by rehashing, as for
+/// [`Anchor`](crate::Anchor).
 #[doc(alias("jump hash"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Jump {
@@ -89,8 +90,8 @@ impl Placement for Jump {
 
 /// Returns the jump consistent hash of `key` in `0..buckets`, or 0 if `buckets` is 0.
 ///
-/// Matches figure 1 of Lamping and Veach 2014 exactly. It emulates the paper's floating-point arithmetic with integers,
-/// so results do not depend on the platform. Takes about `ln(buckets)` divisions.
+/// Matches figure 1 of Lamping and Veach 2014 exactly. It emulates the paper's floating-point arithmetic with
+/// integers, so results do not depend on the platform. Takes about `ln(buckets)` divisions.
 pub fn jump(mut key: u64, buckets: u32) -> u32 {
     let mut bucket = 0;
     let mut next = 0;
@@ -107,9 +108,9 @@ fn next_candidate(from: u64, divisor: u64) -> u64 {
     let exact = from << 31;
     let floor = exact / divisor;
     let rest = exact % divisor;
-    // The two roundings have a relative error below 2⁻⁵², which is under 2⁻²⁰ for a result below 2³². So they can
-    // change the integer part only if the fraction is that close to an integer. A larger result is beyond every bucket
-    // either way.
+    // The two roundings have a relative error below 2⁻⁵², which is under 2⁻²⁰ for a result below 2³². So they
+    // can change the integer part only if the fraction is that close to an integer. A larger result is beyond
+    // every bucket either way.
     let margin = divisor >> 20;
     if rest > margin && divisor - rest > margin { floor } else { next_candidate_rounded(from, divisor) }
 }

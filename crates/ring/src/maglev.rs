@@ -12,9 +12,9 @@ use crate::{Error, KeyHash, Node, Placement, PlacementId};
 
 /// Maglev hashing: one table lookup and near-perfect balance, at the cost of extra key movement.
 ///
-/// Implements section 3.4 of Eisenbud et al. 2016, "Maglev: a fast and reliable software network load balancer". A
-/// change also moves some keys between unchanged nodes: adding one node to 100 moves 1.55 times the minimum with the
-/// default table. Use it where a moved key costs only a cache miss.
+/// Implements section 3.4 of Eisenbud et al. 2016, "Maglev: a fast and reliable software network load
+/// balancer". A change also moves some keys between unchanged nodes: adding one node to 100 moves 1.55 times
+/// the minimum with the default table. Use it where a moved key costs only a cache miss.
 ///
 /// The table size is independent of the node count, because resizing would remap almost all keys.
 ///
@@ -31,9 +31,10 @@ use crate::{Error, KeyHash, Node, Placement, PlacementId};
 ///
 /// [`PlacementId`] defines `below`, `mix` and a node's seed `s`. The table has `m` entries.
 ///
-/// - A node probes from `below(s, m)` in steps of `below(mix(s), m - 1) + 1` and takes the first free entry on each
-///   turn.
-/// - Its turn `k`, counted from 1, is in round `ceil(k · heaviest / weight)`. Within a round, nodes go in ID order.
+/// - A node probes from `below(s, m)` in steps of `below(mix(s), m - 1) + 1` and takes the first free entry
+///   on each turn.
+/// - Its turn `k`, counted from 1, is in round `ceil(k · heaviest / weight)`. Within a round, nodes go in ID
+///   order.
 /// - A key hash `h` maps to entry `below(h, m)`. Replicas come from the following entries, wrapping around.
 #[derive(Clone, Debug)]
 pub struct Maglev {
@@ -52,13 +53,13 @@ impl Maglev {
         Self::with_table(Self::TABLE_SIZE, nodes)
     }
 
-    /// Creates a table of `size` entries, a prime from 3 to 16,777,213. All processes must use the same size. With at
-    /// least 100 entries per node, a change moves up to about twice the minimum.
+    /// Creates a table of `size` entries, a prime from 3 to 16,777,213. All processes must use the same size.
+    /// With at least 100 entries per node, a change moves up to about twice the minimum.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for an invalid size, [`Error::TooManyNodes`] if nodes outnumber entries, or the errors of
-    /// [`new`](Self::new).
+    /// [`Error::Config`] for an invalid size, [`Error::TooManyNodes`] if nodes outnumber entries, or the
+    /// errors of [`new`](Self::new).
     pub fn with_table<N: Into<Node>>(size: u32, nodes: impl IntoIterator<Item = N>) -> Result<Self, Error> {
         if !(3..=SIZE_MAX).contains(&size) || !is_prime(size) {
             return Err(Error::Config { field: "size", reason: "must be a prime of 3 to 16,777,213" });
@@ -102,8 +103,8 @@ impl Maglev {
         owners.extend(new.take(count).map(|node| self.live[node].id));
     }
 
-    /// A fingerprint that processes can compare to check that they agree; see [`PlacementId`]. Ignores nodes of weight
-    /// 0.
+    /// A fingerprint that processes can compare to check that they agree; see [`PlacementId`]. Ignores nodes
+    /// of weight 0.
     pub fn digest(&self) -> u64 {
         digest(Kind::Maglev, PlacementId::V1, self.table.len() as u32, self.live.iter().copied())
     }
@@ -136,8 +137,9 @@ impl Placement for Maglev {
     }
 }
 
-/// The nodes take turns, in ID order, to claim the next free entry of their own permutation of the table. A node
-/// lighter than the heaviest skips turns in proportion: it takes its entry `k` in round `ceil(k · heaviest / weight)`.
+/// The nodes take turns, in ID order, to claim the next free entry of their own permutation of the table. A
+/// node lighter than the heaviest skips turns in proportion: it takes its entry `k` in round
+/// `ceil(k · heaviest / weight)`.
 fn fill(size: u32, live: &[Node]) -> Vec<u16> {
     struct Turn {
         next: u32,

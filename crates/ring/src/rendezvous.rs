@@ -13,9 +13,10 @@ use crate::{Change, Error, KeyHash, Node, Placement, PlacementId};
 
 /// Rendezvous (highest random weight) hashing: each node scores the key, and the best score wins.
 ///
-/// It needs no tuning, honours weights and moves the fewest keys for any replica count. A lookup scores all nodes, so
-/// use it for up to about 200. See Thaler and Ravishankar 1998, "Using name-based mappings to increase hit rates".
-/// Weights use the logarithmic method of Schindelhauer and Schomaker 2005, "Weighted distributed hash tables".
+/// It needs no tuning, honours weights and moves the fewest keys for any replica count. A lookup scores all
+/// nodes, so use it for up to about 200. See Thaler and Ravishankar 1998, "Using name-based mappings to
+/// increase hit rates". Weights use the logarithmic method of Schindelhauer and Schomaker 2005, "Weighted
+/// distributed hash tables".
 ///
 /// ```
 /// use quorate_ring::{NodeId, Rendezvous};
@@ -31,19 +32,19 @@ use crate::{Change, Error, KeyHash, Node, Placement, PlacementId};
 ///
 /// # Placement specification
 ///
-/// Let `h` be the key hash, `s` the node's seed (see [`PlacementId`]), and `h0`, `h1`, … their 16-bit parts, lowest
-/// first.
+/// Let `h` be the key hash, `s` the node's seed (see [`PlacementId`]), and `h0`, `h1`, … their 16-bit parts,
+/// lowest first.
 ///
-/// - The top 16 bits of the 64-bit score `u` are `(s0 ^ h0) · (h1 | 1) + s1 · (h2 | 1)` in 16-bit arithmetic, with the
-///   top bit flipped. The low 48 are the top 48 of `mix(h ^ s)`.
-/// - The lowest `-log2(u / 2⁶⁴) / weight` wins, using a fixed-point logarithm. Ties go to the highest `u`, then the
-///   lowest ID.
+/// - The top 16 bits of the 64-bit score `u` are `(s0 ^ h0) · (h1 | 1) + s1 · (h2 | 1)` in 16-bit arithmetic,
+///   with the top bit flipped. The low 48 are the top 48 of `mix(h ^ s)`.
+/// - The lowest `-log2(u / 2⁶⁴) / weight` wins, using a fixed-point logarithm. Ties go to the highest `u`,
+///   then the lowest ID.
 ///
 /// # Costs
 ///
-/// With equal weights the top 16 bits almost always decide, and [`owner`](Self::owner) computes them for eight or more
-/// nodes at once with SIMD. Unequal weights cost at least ten times as much. [`owners`](Self::owners) scores nodes one
-/// at a time. Building and updating sort the nodes.
+/// With equal weights the top 16 bits almost always decide, and [`owner`](Self::owner) computes them for
+/// eight or more nodes at once with SIMD. Unequal weights cost at least ten times as much.
+/// [`owners`](Self::owners) scores nodes one at a time. Building and updating sort the nodes.
 #[doc(alias("HRW", "highest random weight"))]
 #[derive(Clone, Debug)]
 pub struct Rendezvous {
@@ -65,7 +66,8 @@ struct Live {
 /// The seeds of up to [`CHUNK`] nodes, laid out for computing the upper bits of their scores with SIMD.
 #[derive(Clone, Debug)]
 struct Chunk {
-    /// The lowest 16 bits of each seed. Lanes without a node repeat the last one, so that they change no maximum.
+    /// The lowest 16 bits of each seed. Lanes without a node repeat the last one, so that they change no
+    /// maximum.
     first: [i16x16; CHUNK / LANES],
     /// The next 16 bits.
     second: [i16x16; CHUNK / LANES],
@@ -158,8 +160,8 @@ impl Rendezvous {
         self.update(&[Change::Remove(node)])
     }
 
-    /// A fingerprint that processes can compare to check that they agree; see [`PlacementId`]. Ignores nodes of weight
-    /// 0.
+    /// A fingerprint that processes can compare to check that they agree; see [`PlacementId`]. Ignores nodes
+    /// of weight 0.
     pub fn digest(&self) -> u64 {
         digest(Kind::Rendezvous, PlacementId::V1, 0, self.nodes())
     }
@@ -291,7 +293,8 @@ impl Chunk {
     /// The best node, or `None` on a tie.
     #[inline]
     fn best(&self, parts: HashParts) -> Option<usize> {
-        // Specialize for each number of vectors, so that the scores stay in registers or spill to fixed locations.
+        // Specialize for each number of vectors, so that the scores stay in registers or spill to fixed
+        // locations.
         match self.vectors {
             ..=1 => self.best_within::<1>(parts),
             2 => self.best_within::<2>(parts),

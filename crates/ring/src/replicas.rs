@@ -8,10 +8,10 @@ use crate::{Error, KeyHash, Location, Placement, ReplicaMove, Ring};
 
 /// Zone- and rack-aware replica placement on a ring, like Cassandra's NetworkTopologyStrategy.
 ///
-/// Within a zone, the ring walk takes the first node of each rack, then the skipped nodes. Replicas therefore share a
-/// rack only when all racks have one. [`owners_in`](Self::owners_in) takes a replica count per zone.
-/// [`owners`](Self::owners) spreads a total over the zones in ring order, so that their counts differ by at most one
-/// unless a zone runs out of nodes. Raising a count keeps the existing replicas.
+/// Within a zone, the ring walk takes the first node of each rack, then the skipped nodes. Replicas therefore
+/// share a rack only when all racks have one. [`owners_in`](Self::owners_in) takes a replica count per zone.
+/// [`owners`](Self::owners) spreads a total over the zones in ring order, so that their counts differ by at
+/// most one unless a zone runs out of nodes. Raising a count keeps the existing replicas.
 ///
 /// ```
 /// use quorate_ring::{Location, NodeId, Replicas, Ring};
@@ -33,9 +33,9 @@ use crate::{Error, KeyHash, Location, Placement, ReplicaMove, Ring};
 ///
 /// # Costs
 ///
-/// A lookup uses a few bytes per zone and rack, and walks the ring until it has all replicas. With zones of similar
-/// size, that is slightly more than one step per replica. Reaching a zone with `m` of `n` nodes takes about `n / m`
-/// steps.
+/// A lookup uses a few bytes per zone and rack, and walks the ring until it has all replicas. With zones of
+/// similar size, that is slightly more than one step per replica. Reaching a zone with `m` of `n` nodes takes
+/// about `n / m` steps.
 #[doc(alias("rack awareness", "zone awareness", "NetworkTopologyStrategy"))]
 #[derive(Clone, Debug)]
 pub struct Replicas {
@@ -48,8 +48,8 @@ impl Replicas {
     ///
     /// # Errors
     ///
-    /// [`Error::NoZone`] if a node with a positive weight has no location, or [`Error::DuplicateNode`] if a node has
-    /// two.
+    /// [`Error::NoZone`] if a node with a positive weight has no location, or [`Error::DuplicateNode`] if a
+    /// node has two.
     pub fn new(ring: Ring, places: impl IntoIterator<Item = (NodeId, Location)>) -> Result<Self, Error> {
         let topology = Topology::new(ring.live(), places)?;
         Ok(Self { ring, topology })
@@ -65,11 +65,11 @@ impl Replicas {
         self.topology.spread(self.ring.walk(hash).slots(), count)
     }
 
-    /// Returns the replicas for `(zone, replication factor)` pairs, grouped in that order. A zone with too few nodes
-    /// contributes all of them, and an empty, drained or unknown zone contributes none.
+    /// Returns the replicas for `(zone, replication factor)` pairs, grouped in that order. A zone with too
+    /// few nodes contributes all of them, and an empty, drained or unknown zone contributes none.
     ///
-    /// The result can therefore be shorter than requested. Compute quorums from the replication factors, not from its
-    /// length. To catch a misspelt zone at start-up, check [`nodes_in`](Self::nodes_in).
+    /// The result can therefore be shorter than requested. Compute quorums from the replication factors, not
+    /// from its length. To catch a misspelt zone at start-up, check [`nodes_in`](Self::nodes_in).
     ///
     /// # Errors
     ///
@@ -84,8 +84,8 @@ impl Replicas {
     }
 
     /// Returns the hash ranges whose set of `count` replicas differs in `after`, like
-    /// [`diff_owners`](crate::diff_owners). Both the rings and the locations may differ. Costs two replica lookups per
-    /// virtual node of either ring.
+    /// [`diff_owners`](crate::diff_owners). Both the rings and the locations may differ. Costs two replica
+    /// lookups per virtual node of either ring.
     pub fn diff(&self, after: &Self, count: usize) -> Vec<ReplicaMove> {
         let owners = |replicas: &Self, hash| replicas.owners_of(hash, count);
         replica_moves(&self.ring, &after.ring, |hash| owners(self, hash), |hash| owners(after, hash))

@@ -1,7 +1,8 @@
 //! The consistent hash ring.
 //!
-//! A virtual node, or *point*, is packed into a `u64`: 40 bits of position above the 24-bit *slot* of its node. `lines` stores the
-//! points, `build` creates a ring, `merge` updates one, and `walk` and `diff` read it in order.
+//! A virtual node, or *point*, is packed into a `u64`: 40 bits of position above the 24-bit *slot* of its
+//! node. `lines` stores the points, `build` creates a ring, `merge` updates one, and `walk` and `diff` read
+//! it in order.
 
 use std::sync::Arc;
 
@@ -26,10 +27,10 @@ use lines::Lines;
 
 /// A consistent hash ring with weighted virtual nodes.
 ///
-/// A node has [`RingConfig::points_per_weight`] virtual nodes (*points*) per unit of weight. A key belongs to the first
-/// one at or after its hash, wrapping around. Their positions depend only on the node's ID, so adding, removing or
-/// reweighting a node moves keys only to or from that node. See Karger et al. 1997, "Consistent hashing and random
-/// trees", sections 3 and 4, and Chord (Stoica et al. 2001).
+/// A node has [`RingConfig::points_per_weight`] virtual nodes (*points*) per unit of weight. A key belongs to
+/// the first one at or after its hash, wrapping around. Their positions depend only on the node's ID, so
+/// adding, removing or reweighting a node moves keys only to or from that node. See Karger et al. 1997,
+/// "Consistent hashing and random trees", sections 3 and 4, and Chord (Stoica et al. 2001).
 ///
 /// A ring is immutable. Updates return a new ring, and clones share one snapshot.
 ///
@@ -49,9 +50,9 @@ use lines::Lines;
 ///
 /// # Costs
 ///
-/// A lookup hashes the key and searches one cache line with SIMD, or two above 65,536 nodes. A virtual node uses 15 to
-/// 16 bytes. An update copies the table and hashes only the changed virtual nodes. It rebuilds the ring if more than
-/// half of them change, or to reclaim the entries of many removed nodes.
+/// A lookup hashes the key and searches one cache line with SIMD, or two above 65,536 nodes. A virtual node
+/// uses 15 to 16 bytes. An update copies the table and hashes only the changed virtual nodes. It rebuilds the
+/// ring if more than half of them change, or to reclaim the entries of many removed nodes.
 #[doc(alias("consistent hashing", "hash ring"))]
 #[derive(Clone)]
 pub struct Ring {
@@ -69,9 +70,9 @@ pub struct Ring {
 pub struct RingConfig {
     /// Virtual nodes per unit of weight, from 1 to 65,536. Default: 160.
     ///
-    /// More virtual nodes improve balance but cost memory and build time. With `n` of them, a node's share has a
-    /// relative standard deviation of about `1 / √n`: 8% for 160, 3% for 1,024 and 1.25% for [`EVEN`](Self::EVEN). Use
-    /// a small value with large weights, such as 87 and 100.
+    /// More virtual nodes improve balance but cost memory and build time. With `n` of them, a node's share
+    /// has a relative standard deviation of about `1 / √n`: 8% for 160, 3% for 1,024 and 1.25% for
+    /// [`EVEN`](Self::EVEN). Use a small value with large weights, such as 87 and 100.
     #[doc(alias("virtual node", "virtual nodes", "vnode", "num_tokens"))]
     pub points_per_weight: u32,
     /// The version of the hash functions.
@@ -79,8 +80,8 @@ pub struct RingConfig {
 }
 
 impl RingConfig {
-    /// 6,400 virtual nodes per unit of weight, for shares within 5% of the ideal. That is four standard deviations,
-    /// which about one node in 15,000 exceeds.
+    /// 6,400 virtual nodes per unit of weight, for shares within 5% of the ideal. That is four standard
+    /// deviations, which about one node in 15,000 exceeds.
     ///
     /// A unit of weight uses 100 kB, and the total weight is limited to 5,242. From a total of 656, use
     /// [`Ring::decode_within`] instead of [`Ring::decode`].
@@ -195,8 +196,8 @@ impl Ring {
         self.update(&[Change::Remove(node)])
     }
 
-    /// Returns a ring at the next epoch with `changes` applied in order. The table is [copied](Ring#costs) once, or
-    /// shared if nothing changes.
+    /// Returns a ring at the next epoch with `changes` applied in order. The table is [copied](Ring#costs)
+    /// once, or shared if nothing changes.
     ///
     /// # Errors
     ///
@@ -252,9 +253,11 @@ impl Ring {
         owners.extend(self.walk(hash).take(count));
     }
 
-    /// Iterates over the distinct nodes in ring order, starting at `hash`. Use it to fail over when the owner is down.
+    /// Iterates over the distinct nodes in ring order, starting at `hash`. Use it to fail over when the owner
+    /// is down.
     ///
-    /// Visiting all of `n` equally weighted nodes takes about `n ln n` steps, and at most one per virtual node.
+    /// Visiting all of `n` equally weighted nodes takes about `n ln n` steps, and at most one per virtual
+    /// node.
     ///
     /// ```
     /// use quorate_ring::hashing::KeyHash;
@@ -285,8 +288,8 @@ impl Ring {
         self.snapshot.config
     }
 
-    /// A fingerprint that processes can compare to check that they agree; see [`PlacementId`]. Ignores the epoch and
-    /// nodes of weight 0.
+    /// A fingerprint that processes can compare to check that they agree; see [`PlacementId`]. Ignores the
+    /// epoch and nodes of weight 0.
     pub fn digest(&self) -> u64 {
         digest(Kind::Ring, self.config().placement, self.config().points_per_weight, self.nodes())
     }
@@ -306,14 +309,14 @@ impl Ring {
         self.snapshot.live == 0
     }
 
-    /// Iterates over the virtual nodes in ring order, as the last hash of each range and its owner. Hashes after the
-    /// last one belong to the first.
+    /// Iterates over the virtual nodes in ring order, as the last hash of each range and its owner. Hashes
+    /// after the last one belong to the first.
     pub fn points(&self) -> impl ExactSizeIterator<Item = (KeyHash, NodeId)> + '_ {
         self.snapshot.lines.iter().map(|point| (KeyHash::new(point | SLOT_MASK), self.snapshot.id(point)))
     }
 
-    /// Each member's exact number of key hashes, in ID order. They sum to 2⁶⁴ unless the ring is empty. Linear in the
-    /// virtual nodes.
+    /// Each member's exact number of key hashes, in ID order. They sum to 2⁶⁴ unless the ring is empty.
+    /// Linear in the virtual nodes.
     pub fn shares(&self) -> Vec<(NodeId, u128)> {
         self.snapshot.shares()
     }
@@ -323,13 +326,14 @@ impl Ring {
         self.snapshot.memory()
     }
 
-    /// Encodes the epoch, configuration and members, in about 20 bytes plus 2 to 4 per node with consecutive IDs.
+    /// Encodes the epoch, configuration and members, in about 20 bytes plus 2 to 4 per node with consecutive
+    /// IDs.
     ///
     /// The format is stable:
     ///
     /// 1. A header: the magic `QR`, a version byte and the little-endian [`PlacementId::code`].
-    /// 2. A body of LEB128 numbers: the epoch, `points_per_weight`, the node count, then each node's ID delta and
-    ///    weight in ID order.
+    /// 2. A body of LEB128 numbers: the epoch, `points_per_weight`, the node count, then each node's ID delta
+    ///    and weight in ID order.
     /// 3. The little-endian xxh3-64 of the preceding bytes.
     ///
     /// ```
@@ -343,10 +347,11 @@ impl Ring {
         codec::encode(self)
     }
 
-    /// Decodes the output of [`encode`](Self::encode), with at most [`DECODED_POINTS_MAX`](Self::DECODED_POINTS_MAX)
-    /// virtual nodes.
+    /// Decodes the output of [`encode`](Self::encode), with at most
+    /// [`DECODED_POINTS_MAX`](Self::DECODED_POINTS_MAX) virtual nodes.
     ///
-    /// A short input can describe a large ring. The limit bounds the table at 64 MiB, and twice that while it is built.
+    /// A short input can describe a large ring. The limit bounds the table at 64 MiB, and twice that while it
+    /// is built.
     ///
     /// # Errors
     ///
@@ -360,16 +365,18 @@ impl Ring {
     ///
     /// # Errors
     ///
-    /// [`Error::Encoding`] for corrupt input or an unknown version, [`Error::TooManyPoints`] above `points_max`
-    /// (checked before building), or the errors of [`with_config`](Self::with_config).
+    /// [`Error::Encoding`] for corrupt input or an unknown version, [`Error::TooManyPoints`] above
+    /// `points_max` (checked before building), or the errors of [`with_config`](Self::with_config).
     pub fn decode_within(bytes: &[u8], points_max: u64) -> Result<Self, Error> {
         codec::decode_within(bytes, points_max)
     }
 
-    /// The virtual node limit of [`decode`](Self::decode): 2²², or about 26,000 nodes with the default configuration.
+    /// The virtual node limit of [`decode`](Self::decode): 2²², or about 26,000 nodes with the default
+    /// configuration.
     pub const DECODED_POINTS_MAX: u64 = 1 << 22;
 
-    /// The nodes that own keys, in ID order, with the slots that [`Ring::slot_of`] and [`Walk::slots`] return.
+    /// The nodes that own keys, in ID order, with the slots that [`Ring::slot_of`] and [`Walk::slots`]
+    /// return.
     pub(crate) fn live(&self) -> impl Iterator<Item = (usize, NodeId)> + '_ {
         let live = self.snapshot.members.iter().filter(|member| member.node.weight > 0);
         live.map(|member| (member.slot as usize, member.node.id))
@@ -426,8 +433,8 @@ impl Snapshot {
         }
     }
 
-    /// The slow path of `slot`, for when a line's first half does not decide. It is rare unless the ring has over
-    /// 65,536 nodes. It is logarithmic, so IDs chosen to cluster their points cost little.
+    /// The slow path of `slot`, for when a line's first half does not decide. It is rare unless the ring has
+    /// over 65,536 nodes. It is logarithmic, so IDs chosen to cluster their points cost little.
     #[cold]
     #[inline(never)]
     fn slot_after(&self, hash: u64) -> Option<usize> {

@@ -25,7 +25,8 @@ struct Member<N> {
 }
 
 impl<N> Stored<N> {
-    /// A short input can describe a huge ring. Serialization has the same limit, so that its output can be read.
+    /// A short input can describe a huge ring. Serialization has the same limit, so that its output can be
+    /// read.
     fn check_size(&self) -> Result<(), Error> {
         let per_weight = u64::from(self.config.points_per_weight);
         let points = self.nodes.iter().map(|member| u64::from(member.weight) * per_weight);

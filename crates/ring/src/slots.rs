@@ -1,4 +1,5 @@
-//! A table of hash slots. `plan` balances its primaries, and `copies` the other replicas, within the zone limits of `spread`.
+//! A table of hash slots. `plan` balances its primaries, and `copies` the other replicas, within the zone
+//! limits of `spread`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,13 +18,15 @@ mod spread;
 
 pub use plan::{SlotMove, SlotPlan};
 
-/// A table of fixed hash slots with a rebalancing planner, like Redis Cluster's slots or Couchbase's vBuckets.
+/// A table of fixed hash slots with a rebalancing planner, like Redis Cluster's slots or Couchbase's
+/// vBuckets.
 ///
-/// Use it for stateful data. Each node's share is exact to one slot, and a plan changes the fewest owners possible.
-/// With [`with_copies`](Self::with_copies), replicas are stored in the table and move only through plans.
+/// Use it for stateful data. Each node's share is exact to one slot, and a plan changes the fewest owners
+/// possible. With [`with_copies`](Self::with_copies), replicas are stored in the table and move only through
+/// plans.
 ///
-/// For a service that also moves and repairs its data, use `quorate-sharded`. For plans that weigh size, load and dead nodes,
-/// pass the table to `PartitionMap::from_slots` in `quorate-partition`.
+/// For a service that also moves and repairs its data, use `quorate-sharded`. For plans that weigh size, load
+/// and dead nodes, pass the table to `PartitionMap::from_slots` in `quorate-partition`.
 ///
 /// ```
 /// use quorate_ring::{NodeId, Slots};
@@ -41,18 +44,18 @@ pub use plan::{SlotMove, SlotPlan};
 ///
 /// # Rebalancing
 ///
-/// [`apply`](Self::apply) performs a whole plan at once. To migrate gradually, call [`begin`](Self::begin), then
-/// [`moved`](Self::moved) after copying each slot. The table stores its target membership, so after a coordinator crash
-/// any node can get the remaining moves from `plan(&[])`.
+/// [`apply`](Self::apply) performs a whole plan at once. To migrate gradually, call [`begin`](Self::begin),
+/// then [`moved`](Self::moved) after copying each slot. The table stores its target membership, so after a
+/// coordinator crash any node can get the remaining moves from `plan(&[])`.
 ///
-/// The table depends on its history. Let one node plan and distribute the result with [`encode`](Self::encode); the
-/// higher [`epoch`](Self::epoch) is newer.
+/// The table depends on its history. Let one node plan and distribute the result with
+/// [`encode`](Self::encode); the higher [`epoch`](Self::epoch) is newer.
 ///
 /// # Placement specification
 ///
-/// A key hash `h` maps to slot `below(h, slots)` (see [`PlacementId`](crate::PlacementId)). After the slot's replicas,
-/// [`owners`](Self::owners) ranks the other nodes as [`Rendezvous`](crate::Rendezvous) does for the hash `mix(slot)`.
-/// The planner's choices may change between releases.
+/// A key hash `h` maps to slot `below(h, slots)` (see [`PlacementId`](crate::PlacementId)). After the slot's
+/// replicas, [`owners`](Self::owners) ranks the other nodes as [`Rendezvous`](crate::Rendezvous) does for the
+/// hash `mix(slot)`. The planner's choices may change between releases.
 #[doc(alias("hash slots", "vbucket", "partition table", "sharding"))]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Slots {
@@ -73,21 +76,22 @@ pub struct Slots {
 }
 
 impl Slots {
-    /// Creates a balanced table of `count` slots at epoch 0, with one contiguous run per node. The order of `nodes`
-    /// does not matter.
+    /// Creates a balanced table of `count` slots at epoch 0, with one contiguous run per node. The order of
+    /// `nodes` does not matter.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] if `count` is outside 1 to 1,048,576, [`Error::DuplicateNode`] or [`Error::TooManyNodes`].
+    /// [`Error::Config`] if `count` is outside 1 to 1,048,576, [`Error::DuplicateNode`] or
+    /// [`Error::TooManyNodes`].
     pub fn new<N: Into<Node>>(count: u32, nodes: impl IntoIterator<Item = N>) -> Result<Self, Error> {
         Self::with_copies(count, 1, nodes)
     }
 
     /// Creates a table with the replication factor `copies`, including the primary.
     ///
-    /// A slot has fewer replicas only if fewer nodes have a positive weight. Primaries are balanced exactly. So are the
-    /// other replicas, except that no node holds a slot twice. Replicas may share a zone unless you call
-    /// [`in_zones`](Self::in_zones).
+    /// A slot has fewer replicas only if fewer nodes have a positive weight. Primaries are balanced exactly.
+    /// So are the other replicas, except that no node holds a slot twice. Replicas may share a zone unless
+    /// you call [`in_zones`](Self::in_zones).
     ///
     /// ```
     /// use quorate_ring::{NodeId, Slots};
@@ -134,16 +138,16 @@ impl Slots {
 
     /// Returns a table at the next epoch whose future plans spread each slot's replicas over zones.
     ///
-    /// No slot moves yet: call `plan(&[])` to get the moves. Per slot, the zones' replica counts will differ by at most
-    /// one unless a zone runs out of nodes.
+    /// No slot moves yet: call `plan(&[])` to get the moves. Per slot, the zones' replica counts will differ
+    /// by at most one unless a zone runs out of nodes.
     ///
-    /// A zone is a failure domain, such as a datacenter or rack. `zones` replaces the previous assignment and may
-    /// include future members. An empty list turns zone awareness off. The table and its encoding store zones as
-    /// numbers, in name order.
+    /// A zone is a failure domain, such as a datacenter or rack. `zones` replaces the previous assignment and
+    /// may include future members. An empty list turns zone awareness off. The table and its encoding store
+    /// zones as numbers, in name order.
     ///
-    /// Primaries stay exactly balanced. Other replicas follow the weights as far as the spread allows. With no more
-    /// zones than copies, even a small zone holds each slot. With barely more nodes than copies, nodes in one zone can
-    /// differ by a few slots.
+    /// Primaries stay exactly balanced. Other replicas follow the weights as far as the spread allows. With
+    /// no more zones than copies, even a small zone holds each slot. With barely more nodes than copies,
+    /// nodes in one zone can differ by a few slots.
     ///
     /// ```
     /// use quorate_ring::{NodeId, Slots};
@@ -224,8 +228,8 @@ impl Slots {
         self.ids.get(owner as usize).copied()
     }
 
-    /// Iterates over the slot's replicas, primary first, up to [`copies`](Self::copies). Empty if the slot is out of
-    /// range.
+    /// Iterates over the slot's replicas, primary first, up to [`copies`](Self::copies). Empty if the slot is
+    /// out of range.
     pub fn holders(&self, slot: u32) -> impl Iterator<Item = NodeId> + '_ {
         let slot = slot as usize;
         let per_slot = self.copies as usize - 1;
@@ -237,10 +241,11 @@ impl Slots {
             .map_while(|number| self.ids.get(*number as usize).copied())
     }
 
-    /// Returns up to `count` distinct nodes: the replicas of the key's slot, primary first, then fallback nodes.
+    /// Returns up to `count` distinct nodes: the replicas of the key's slot, primary first, then fallback
+    /// nodes.
     ///
-    /// Fallbacks are ranked by rendezvous hashing, which scores all nodes. They hold no data and change with the
-    /// membership, so ask for at most [`copies`](Self::copies) nodes when the data must be present.
+    /// Fallbacks are ranked by rendezvous hashing, which scores all nodes. They hold no data and change with
+    /// the membership, so ask for at most [`copies`](Self::copies) nodes when the data must be present.
     pub fn owners(&self, key: &[u8], count: usize) -> Vec<NodeId> {
         Placement::owners(self, key, count)
     }
@@ -304,10 +309,11 @@ impl Slots {
         Ok(after)
     }
 
-    /// Starts a gradual migration: returns a table at the next epoch with the plan's membership and no slots moved.
+    /// Starts a gradual migration: returns a table at the next epoch with the plan's membership and no slots
+    /// moved.
     ///
-    /// Removed and drained nodes keep each slot until you report it with [`moved`](Self::moved). Later plans start from
-    /// the data's current location, also after [`decode`](Self::decode).
+    /// Removed and drained nodes keep each slot until you report it with [`moved`](Self::moved). Later plans
+    /// start from the data's current location, also after [`decode`](Self::decode).
     ///
     /// ```
     /// use quorate_ring::{NodeId, Slots};
@@ -347,8 +353,8 @@ impl Slots {
     ///
     /// - [`Error::SlotElsewhere`] if the slot's replicas differ from `step.before`.
     /// - [`Error::UnknownNode`] if a node in `step.after` is not a member with a positive weight.
-    /// - [`Error::Config`] if the slot is out of range, or `step.after` has duplicates or the wrong length. It needs
-    ///   [`copies`](Self::copies) nodes, or all members with a positive weight if there are fewer.
+    /// - [`Error::Config`] if the slot is out of range, or `step.after` has duplicates or the wrong length.
+    ///   It needs [`copies`](Self::copies) nodes, or all members with a positive weight if there are fewer.
     ///
     /// A move from a superseded plan can fail. Call `plan(&[])` for the current moves.
     pub fn moved(&self, step: &SlotMove) -> Result<Self, Error> {
@@ -388,7 +394,8 @@ impl Slots {
         Ok(())
     }
 
-    /// Reindexes the nodes after a change: members first, then former members that still hold slots. Drops the others.
+    /// Reindexes the nodes after a change: members first, then former members that still hold slots. Drops
+    /// the others.
     fn renumber(&mut self) {
         // `VACANT` is no index, here and in the last loop.
         let mut holds_slots = vec![false; self.ids.len()];
@@ -483,7 +490,8 @@ impl Slots {
         codec::encode(self)
     }
 
-    /// Decodes the output of [`encode`](Self::encode). Memory is bounded by 4 MiB plus 20 bytes per input byte.
+    /// Decodes the output of [`encode`](Self::encode). Memory is bounded by 4 MiB plus 20 bytes per input
+    /// byte.
     ///
     /// # Errors
     ///

@@ -71,8 +71,8 @@ struct Picked {
 }
 
 impl Topology {
-    /// Builds the topology of these nodes, which can own keys, with their indices. Ignores the locations of other
-    /// nodes.
+    /// Builds the topology of these nodes, which can own keys, with their indices. Ignores the locations of
+    /// other nodes.
     pub(crate) fn new(
         nodes: impl Iterator<Item = (usize, NodeId)>,
         places: impl IntoIterator<Item = (NodeId, Location)>,
@@ -128,11 +128,12 @@ impl Topology {
         self.zones.iter().find(|zone| zone.name == name).map_or(0, |zone| zone.nodes)
     }
 
-    /// Picks the replicas round-robin from the zones that have nodes left, in the order in which the walk reaches them.
+    /// Picks the replicas round-robin from the zones that have nodes left, in the order in which the walk
+    /// reaches them.
     pub(crate) fn spread(&self, walk: impl Iterator<Item = usize>, count: usize) -> Vec<NodeId> {
         let count = count.min(self.nodes);
-        // A full round takes a node from each zone that has one left. The last round takes from the zones reached
-        // first.
+        // A full round takes a node from each zone that has one left. The last round takes from the zones
+        // reached first.
         let (rounds, mut last) = rounds(&self.larger, count);
         let mut zones_reached = 0;
         let mut picked = self.pick(walk, count, |zone| {
@@ -145,7 +146,8 @@ impl Topology {
         picked.into_iter().map(|picked| picked.node).collect()
     }
 
-    /// Picks the requested number of replicas from each zone, in the given order, limited to the zone's nodes.
+    /// Picks the requested number of replicas from each zone, in the given order, limited to the zone's
+    /// nodes.
     pub(crate) fn within(
         &self,
         walk: impl Iterator<Item = usize>,
@@ -166,8 +168,8 @@ impl Topology {
         Ok(picked.into_iter().map(|picked| picked.node).collect())
     }
 
-    /// Picks each zone's quota: the first node of each rack, then the skipped nodes. A zone's rank and quota are
-    /// requested when the walk first reaches it. The walk ends as soon as all replicas are found.
+    /// Picks each zone's quota: the first node of each rack, then the skipped nodes. A zone's rank and quota
+    /// are requested when the walk first reaches it. The walk ends as soon as all replicas are found.
     fn pick(
         &self,
         mut walk: impl Iterator<Item = usize>,
@@ -196,8 +198,8 @@ impl Topology {
     }
 }
 
-/// The number of full round-robin rounds for this many replicas, and the remainder. Entry `i` of the input is the
-/// number of zones with more than `i` nodes.
+/// The number of full round-robin rounds for this many replicas, and the remainder. Entry `i` of the input is
+/// the number of zones with more than `i` nodes.
 pub(crate) fn rounds(larger: &[usize], mut count: usize) -> (usize, usize) {
     let mut full_rounds = 0;
     for &zones in larger {

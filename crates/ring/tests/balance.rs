@@ -1,5 +1,5 @@
-//! Each algorithm's balance, and its key movement when a node joins or leaves. Run with `--nocapture` to print the
-//! figures.
+//! Each algorithm's balance, and its key movement when a node joins or leaves. Run with `--nocapture` to
+//! print the figures.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +66,8 @@ fn the_peak_load_of_tables_is_as_documented() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn the_peak_load_of_hashed_placements_is_within_random_variation() {
-    // With 1,000 keys per node the deviation is 3.2%. Its maximum over 10, 100 and 1,000 nodes is about 5, 8 and 10%.
+    // With 1,000 keys per node the deviation is 3.2%. Its maximum over 10, 100 and 1,000 nodes is about 5, 8
+    // and 10%.
     let most = [1.06, 1.10, 1.14];
     let keys = |nodes: u64| (nodes * 1_000) as u32;
     check("rendezvous", SIZES.map(|nodes| counted(&Rendezvous::new(1..=nodes).unwrap(), keys(nodes))), most);
@@ -94,8 +95,8 @@ fn shares_are_proportional_to_weights() {
         ("maglev", Box::new(Maglev::new(weights).unwrap()), 0.0),
         ("slots", Box::new(Slots::new(16_384, weights).unwrap()), 0.0),
     ];
-    // Apart from the tables' granularity, the deviations are random. Chi-square with four degrees of freedom exceeds
-    // 18.5 with probability 0.001, and the keys are fixed.
+    // Apart from the tables' granularity, the deviations are random. Chi-square with four degrees of freedom
+    // exceeds 18.5 with probability 0.001, and the keys are fixed.
     let chi_square_max = 18.5;
     for (name, placement, tolerance) in &placements {
         let mut counts: BTreeMap<u64, f64> = BTreeMap::new();
@@ -225,8 +226,8 @@ fn very_unequal_weights_fill_tables_quickly() {
     assert_eq!(entries[0].1, Maglev::TABLE_SIZE);
     let nodes = (0..1_000u64).map(|id| (id, if id == 0 { 1_000_000 } else { 1_000 }));
     let entries = Maglev::new(nodes).unwrap().entries();
-    // The heavy node takes an entry in each round and the others in every thousandth, until the table fills in round
-    // 33,000.
+    // The heavy node takes an entry in each round and the others in every thousandth, until the table fills
+    // in round 33,000.
     assert_eq!(entries[0].1, 33_000);
     assert!(entries[1..].iter().all(|(_, own)| (32..=33).contains(own)));
 }

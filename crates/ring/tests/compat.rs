@@ -1,5 +1,5 @@
-//! The compatible rings, checked against the test vectors of the original implementations. `originals.rs` checks their
-//! recorded output.
+//! The compatible rings, checked against the test vectors of the original implementations. `originals.rs`
+//! checks their recorded output.
 
 use quorate_ring::compat::*;
 use quorate_ring::{Error, Location, NodeId, Placement, jump};
@@ -47,8 +47,8 @@ fn libmemcached_vectors_hold() {
 
 #[test]
 fn libketama_labels_carry_the_port() {
-    // On a non-default port, both originals hash the same text. With equal weights both use 160 points, so they agree
-    // on every key.
+    // On a non-default port, both originals hash the same text. With equal weights both use 160 points, so
+    // they agree on every key.
     let servers: Vec<Server> = (1..=5).map(|id| server(id, &format!("10.0.1.{id}"), 11_212, 1)).collect();
     let libketama = KetamaRing::libketama(servers.clone()).unwrap();
     let libmemcached = KetamaRing::libmemcached(servers).unwrap();
@@ -58,7 +58,8 @@ fn libketama_labels_carry_the_port() {
     }
 }
 
-/// From the unit tests and `test-data/sample-nginx-upstream.csv` of pingora-ketama, which were traced from nginx.
+/// From the unit tests and `test-data/sample-nginx-upstream.csv` of pingora-ketama, which were traced from
+/// nginx.
 #[test]
 fn nginx_vectors_hold() {
     let two = NginxRing::new(local(7777..7779)).unwrap();
@@ -94,8 +95,8 @@ fn nginx_vectors_hold() {
     }
 }
 
-/// Computed by a transcription of `ngx_http_upstream_init_chash` into Python with zlib's CRC-32, which gives the vectors
-/// above too. The first two servers stand in the configuration without a port.
+/// Computed by a transcription of `ngx_http_upstream_init_chash` into Python with zlib's CRC-32, which gives
+/// the vectors above too. The first two servers stand in the configuration without a port.
 #[test]
 fn nginx_servers_without_ports_hash_an_empty_port() {
     let ring = NginxRing::new([
@@ -416,8 +417,8 @@ fn empty_and_invalid_server_lists_are_handled() {
     assert!(EnvoyRing::with_bounds(20, 10, []).is_err());
 }
 
-/// A token ring whose points, a tenth of the tokens apart, belong to these nodes; odd nodes in one datacenter and even ones in
-/// another, the first four of them in one rack each and the others in a second.
+/// A token ring whose points, a tenth of the tokens apart, belong to these nodes; odd nodes in one datacenter
+/// and even ones in another, the first four of them in one rack each and the others in a second.
 fn cassandra_replicas(owners: &[u64]) -> (CassandraReplicas, Vec<i64>) {
     let tokens: Vec<i64> = (-9..).take(owners.len()).map(|token| token * 1_000_000_000_000_000_000).collect();
     let mut nodes: std::collections::BTreeMap<NodeId, Vec<i64>> = std::collections::BTreeMap::new();
@@ -433,8 +434,8 @@ fn cassandra_replicas(owners: &[u64]) -> (CassandraReplicas, Vec<i64>) {
     (CassandraReplicas::new(ring, places).expect("all are placed"), tokens)
 }
 
-/// What the tests of Cassandra's Java driver expect of NetworkTopologyStrategy: the layout of a real cluster, with two replicas in
-/// each datacenter, and one where neighbours share a rack, with three.
+/// What the tests of Cassandra's Java driver expect of NetworkTopologyStrategy: the layout of a real cluster,
+/// with two replicas in each datacenter, and one where neighbours share a rack, with three.
 #[test]
 fn cassandra_replicas_are_those_of_its_driver() {
     let (replicas, tokens) = cassandra_replicas(&[1, 1, 5, 3, 1, 5, 2, 6, 3, 4, 5, 4, 4, 2, 6, 3, 2, 6]);

@@ -479,7 +479,8 @@ fn seventy_thousand_nodes_are_placed_right() {
 
 #[test]
 fn vector_and_scalar_rendezvous_agree() {
-    // `owner` compares whole chunks and breaks ties, while `owners` scores each node. Test around each chunk boundary.
+    // `owner` compares whole chunks and breaks ties, while `owners` scores each node. Test around each chunk
+    // boundary.
     for count in [1, 2, 15, 16, 17, 31, 33, 100, 127, 128, 129, 130, 255, 257, 700] {
         let nodes = Rendezvous::new(0..count).unwrap();
         let doubled = Rendezvous::new((0..count).map(|id| (id, 2))).unwrap();

@@ -1,5 +1,5 @@
-//! The compatible rings, checked against output of the original implementations recorded in `tests/vectors`. It covers
-//! keys of all lengths and bytes, unusual ports, weights and hash tags.
+//! The compatible rings, checked against output of the original implementations recorded in `tests/vectors`.
+//! It covers keys of all lengths and bytes, unusual ports, weights and hash tags.
 
 use quorate_ring::compat::*;
 use quorate_ring::{Error, NodeId, Placement};

@@ -44,8 +44,8 @@ fn cassandra(walk: &[NodeId], places: &BTreeMap<u64, (u8, u8)>, zone: u8, count:
     picked
 }
 
-/// The reference rule: replicas go round-robin to the zones in walk order. Each zone uses the first node of each rack,
-/// then the skipped nodes.
+/// The reference rule: replicas go round-robin to the zones in walk order. Each zone uses the first node of
+/// each rack, then the skipped nodes.
 fn dealt(walk: &[NodeId], places: &BTreeMap<u64, (u8, u8)>, count: usize) -> Vec<NodeId> {
     let place = |node: &NodeId| places[&node.get()];
     let mut zones: Vec<(u8, usize)> = Vec::new();

@@ -92,8 +92,8 @@ fn holders(slots: &Slots, slot: u32) -> Vec<NodeId> {
     slots.holders(slot).collect()
 }
 
-/// Checks that each node's primaries and replicas are within one slot of its share, and that no node holds a slot
-/// twice.
+/// Checks that each node's primaries and replicas are within one slot of its share, and that no node holds a
+/// slot twice.
 fn check_balance(slots: &Slots) {
     let live: Vec<Node> = slots.nodes().iter().copied().filter(|node| node.weight > 0).collect();
     let each = live.len().min(slots.copies() as usize);
@@ -137,8 +137,8 @@ fn check_balance(slots: &Slots) {
     }
 }
 
-/// A lower bound on the ownership changes: the slots above each node's rounded-down share, less one for each share that
-/// is rounded up, plus the slots without a remaining owner.
+/// A lower bound on the ownership changes: the slots above each node's rounded-down share, less one for each
+/// share that is rounded up, plus the slots without a remaining owner.
 fn fewest_moves(before: &Slots, nodes: &[Node]) -> u64 {
     let total: u64 = nodes.iter().map(|node| u64::from(node.weight)).sum();
     let count = u64::from(before.slots());
@@ -282,7 +282,8 @@ fn tables_have_one_encoding() {
         let error = reseal(rest).unwrap_err();
         assert!(error.contains(&format!(": {reason};")), "{error}");
     };
-    // Epoch 0, nodes 1 and 2 with weights 1 and 0, no leaving nodes, and four single-copy slots in one run of node 1.
+    // Epoch 0, nodes 1 and 2 with weights 1 and 0, no leaving nodes, and four single-copy slots in one run of
+    // node 1.
     assert!(reseal(&[0, 2, 1, 1, 1, 0, 0, 4, 1, 4, 1]).is_ok());
     refused(&[0, 2, 1, 1, 1, 0, 0, 4, 1, 2, 1, 2, 1], "adjacent runs of slots have the same node");
     refused(&[0, 2, 1, 1, 1, 0, 0, 4, 1, 4, 3], "a slot's node index is out of range");
@@ -292,8 +293,8 @@ fn tables_have_one_encoding() {
     let idle = "a leaving node is also a member or holds no slot";
     refused(&[0, 1, 1, 1, 1, 3, 4, 1, 4, 1], idle);
     refused(&[0, 1, 1, 1, 1, 1, 4, 1, 2, 1, 2, 2], idle);
-    // Nodes 1 and 2 in zones 0 and 1; a zone for only one; an empty zone 0; and an empty zone list, which is never
-    // encoded.
+    // Nodes 1 and 2 in zones 0 and 1; a zone for only one; an empty zone 0; and an empty zone list, which is
+    // never encoded.
     let table = [0, 2, 1, 1, 1, 0, 0, 4, 1, 4, 1];
     let zones = |zones: &[u8]| [&table, zones].concat();
     assert!(reseal(&zones(&[2, 1, 0, 1, 1])).is_ok());
@@ -338,8 +339,8 @@ proptest! {
     }
 }
 
-/// Regression cases in which a finished plan left a slot to move, because the rounding of shares depends on the
-/// assignment.
+/// Regression cases in which a finished plan left a slot to move, because the rounding of shares depends on
+/// the assignment.
 #[test]
 fn a_finished_plan_with_zones_needs_no_further_moves() {
     let check = |count, copies, zones: &[u32], weights: &[u32], steps: &[(u64, u32)]| {
@@ -358,8 +359,8 @@ fn a_finished_plan_with_zones_needs_no_further_moves() {
     check(8, 5, &[2, 3, 3, 0, 2, 1, 0, 0, 2], &[1, 1, 1, 1, 3, 3, 1, 3, 0], &[(4, 3), (7, 0)]);
 }
 
-/// Checks that no zone has two more copies of a slot than a zone with a spare node, and that a zone's equally weighted
-/// nodes hold about equally many.
+/// Checks that no zone has two more copies of a slot than a zone with a spare node, and that a zone's equally
+/// weighted nodes hold about equally many.
 fn check_zones(slots: &Slots, zone: impl Fn(NodeId) -> u32) {
     let nodes: Vec<NodeId> = slots.nodes().iter().map(|node| node.id).collect();
     let size = |of: u32| nodes.iter().filter(|node| zone(**node) == of).count();

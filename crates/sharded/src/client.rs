@@ -40,9 +40,11 @@ use crate::{Error, Shard, Status};
 /// Sends commands and queries to the range of their key. Clones share the cached map.
 ///
 /// Each call is linearizable, and retries through elections, splits, merges and moves until its
-/// [timeout](ClientConfig::timeout). It can then fail with [`Error::Unavailable`] or [`Error::Indeterminate`].
+/// [timeout](ClientConfig::timeout). It can then fail with [`Error::Unavailable`] or
+/// [`Error::Indeterminate`].
 ///
-/// A remote client stays with the cluster that it first reaches. It follows one that was restored from a backup of its `quorate::Cluster`.
+/// A remote client stays with the cluster that it first reaches. It follows one that was restored from a
+/// backup of its `quorate::Cluster`.
 #[doc(alias = "router")]
 pub struct Client<S>(pub(crate) Arc<Shared>, PhantomData<fn() -> S>);
 
@@ -63,7 +65,8 @@ pub struct ClientConfig {
     pub attempt_timeout: Duration,
     /// The most commands in flight, 1 to 4,096. More wait for their turn, within `timeout`. Default 256.
     pub commands_max: usize,
-    /// For simulations: the seed of all random values. Two clients with one seed lose commands. Default `None`.
+    /// For simulations: the seed of all random values. Two clients with one seed lose commands. Default
+    /// `None`.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub simulation_seed: Option<u64>,
 }
@@ -135,8 +138,8 @@ struct Attempts {
 }
 
 impl<S: Shard> Client<S> {
-    /// Creates a client of the servers behind `seed`: a DNS name, or addresses separated by commas. It connects on first
-    /// use, and then learns of all servers.
+    /// Creates a client of the servers behind `seed`: a DNS name, or addresses separated by commas. It
+    /// connects on first use, and then learns of all servers.
     ///
     /// # Errors
     ///
@@ -162,8 +165,8 @@ impl<S: Shard> Client<S> {
         Self(shared, PhantomData)
     }
 
-    /// Applies a command in the range of `key`, exactly once, and returns its response. It is then durable on a majority
-    /// of the range's replicas.
+    /// Applies a command in the range of `key`, exactly once, and returns its response. It is then durable on
+    /// a majority of the range's replicas.
     ///
     /// # Errors
     ///
@@ -191,7 +194,8 @@ impl<S: Shard> Client<S> {
         Shared::answer(detached(Arc::clone(&self.0).query(key, body)).await)
     }
 
-    /// The range of `key` as this client last saw it, to group keys into batches. `None` before the first call.
+    /// The range of `key` as this client last saw it, to group keys into batches. `None` before the first
+    /// call.
     pub fn range_of(&self, key: impl AsRef<[u8]>) -> Option<Partition> {
         self.0.router.get().map(|routes| lock(routes).router.route(key.as_ref()).partition)
     }
@@ -205,8 +209,8 @@ impl<S: Shard> Client<S> {
         self.0.status().await
     }
 
-    /// Like [`status`](Self::status), but it also works without a majority of the metadata group. After half of the timeout, it returns
-    /// what some node has last seen, with [`is_stale`](Status::is_stale) set.
+    /// Like [`status`](Self::status), but it also works without a majority of the metadata group. After half
+    /// of the timeout, it returns what some node has last seen, with [`is_stale`](Status::is_stale) set.
     ///
     /// # Errors
     ///
@@ -216,8 +220,8 @@ impl<S: Shard> Client<S> {
     }
 }
 
-// The work of a `Client` is done here, so that it is not compiled again for each shard type. The operator's calls also box their
-// futures, which are otherwise compiled in each crate that awaits them.
+// The work of a `Client` is done here, so that it is not compiled again for each shard type. The operator's
+// calls also box their futures, which are otherwise compiled in each crate that awaits them.
 impl Shared {
     fn connect(
         transport: Arc<dyn Transport>,

@@ -25,7 +25,8 @@ use crate::types::codec::{cause, decode, encode};
 /// The transport protocol ID of the calls to a [`Server`](crate::Server).
 pub const PROTOCOL: ProtocolId = ProtocolId::new(0x0050);
 
-/// Each variant names the type of its answer. Both are self-describing, so later versions can add fields and variants.
+/// Each variant names the type of its answer. Both are self-describing, so later versions can add fields and
+/// variants.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Request {
     /// [`Served`], for a command if there is a ticket and otherwise for a query.
@@ -44,7 +45,8 @@ pub(crate) enum Request {
     Act(u64, Action),
     /// `bool`: whether the node is in the middle of reserving a stop.
     IsReserving,
-    /// As for `Call`, with a command that needs this application version. An older program could not tell from its content.
+    /// As for `Call`, with a command that needs this application version. An older program could not tell
+    /// from its content.
     VersionedCall { version: u32, target: Target, key: Bytes, ticket: Ticket, body: Bytes },
     /// [`ReplicaState`] of the group with this ID.
     Replica(u64),
@@ -100,7 +102,8 @@ pub(crate) struct ReplicaState {
     pub(crate) has_panicked: bool,
     /// The index of the command at which it has panicked.
     pub(crate) poison: Option<u64>,
-    /// Whether this describes the replica that a recovery has left behind, because the new one has not caught up.
+    /// Whether this describes the replica that a recovery has left behind, because the new one has not caught
+    /// up.
     pub(crate) is_spare: bool,
 }
 
@@ -161,8 +164,8 @@ pub(crate) struct Directory<M> {
     pub(crate) map: M,
     /// The address of each node, and whether it answers.
     pub(crate) nodes: BTreeMap<u64, (String, bool)>,
-    /// The Raft instances of the metadata groups from which the cluster was restored, and last its own. Only a managed server
-    /// sends them.
+    /// The Raft instances of the metadata groups from which the cluster was restored, and last its own. Only
+    /// a managed server sends them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) lineage: Vec<u64>,
 }
@@ -251,7 +254,8 @@ pub(crate) struct Peers {
     /// Only a remote client has them.
     pub(crate) seeds: Option<Arc<Servers>>,
     pub(crate) timeout: Duration,
-    /// For nodes of release 0.1.2: an application version that one of their ranges has committed, so that they cannot go below it.
+    /// For nodes of release 0.1.2: an application version that one of their ranges has committed, so that
+    /// they cannot go below it.
     committed: Arc<Mutex<BTreeMap<NodeId, u32>>>,
 }
 
@@ -347,8 +351,8 @@ impl Peers {
         self.call(node, call).await
     }
 
-    /// The application version of a node of release 0.1.2, which does not check a command's. Its report needs no majority of the
-    /// metadata group, but may be behind.
+    /// The application version of a node of release 0.1.2, which does not check a command's. Its report needs
+    /// no majority of the metadata group, but may be behind.
     async fn released_version(&self, node: NodeId, wanted: u32) -> Result<u32, CallError> {
         let committed = self.call::<Reports>(node, &Request::Report).await?.replicas.version;
         lock(&self.committed).insert(node, committed);

@@ -36,12 +36,14 @@ pub enum RejoinError {
     Recovery(#[from] RecoveryError),
 }
 
-/// Makes a stopped node the only voter of the metadata group, after the permanent loss of that group's majority. Returns the last entry of
-/// its copy.
+/// Makes a stopped node the only voter of the metadata group, after the permanent loss of that group's
+/// majority. Returns the last entry of its copy.
 ///
-/// Next call [`rejoin`] on each other node that has its disk, and start those. Then start this one. It waits for them for twice the sum
-/// of [`down_after`](Config::down_after) and [`call_timeout`](Config::call_timeout), and then recovers each range without a majority from
-/// its most recent copy. **Writes that have not reached that copy are lost.** Run it as a one-off command, not at each start.
+/// Next call [`rejoin`] on each other node that has its disk, and start those. Then start this one. It waits
+/// for them for twice the sum of [`down_after`](Config::down_after) and
+/// [`call_timeout`](Config::call_timeout), and then recovers each range without a majority from its most
+/// recent copy. **Writes that have not reached that copy are lost.** Run it as a one-off command, not at each
+/// start.
 ///
 /// # Errors
 ///
@@ -52,7 +54,8 @@ pub fn force_recover<D: Disk>(config: &Config, log: &Log<D>) -> Result<EntryId, 
     let is_repeat = Replica::read(copy(), false).is_ok_and(|it| it.members.len() == 1);
     let stored = copy().recover()?;
     let mut last = quorate_raft::recovery::force_recover(copy(), config.raft.node)?;
-    // Each earlier call has added a configuration in a term of its own, which would make this copy look later than all others.
+    // Each earlier call has added a configuration in a term of its own, which would make this copy look later
+    // than all others.
     let mut runs = stored.terms.iter().rev().peekable();
     let is_configuration = |index| is_repeat && stored.memberships.iter().any(|(other, _)| *other == index);
     while runs.next().is_some_and(|run| run.first == last.index && is_configuration(last.index)) {
@@ -61,8 +64,9 @@ pub fn force_recover<D: Disk>(config: &Config, log: &Log<D>) -> Result<EntryId, 
     Ok(last)
 }
 
-/// Deletes a stopped node's copy of the metadata, and keeps its ranges, so that it can join the recovered cluster. `recovered` is what
-/// [`force_recover`] has returned on the other node. Repeating it before the node starts is safe.
+/// Deletes a stopped node's copy of the metadata, and keeps its ranges, so that it can join the recovered
+/// cluster. `recovered` is what [`force_recover`] has returned on the other node. Repeating it before the
+/// node starts is safe.
 ///
 /// # Errors
 ///
@@ -76,8 +80,8 @@ pub fn rejoin<D: Disk>(config: &Config, log: &Log<D>, recovered: EntryId) -> Res
     }
 }
 
-/// Like [`rejoin`], for a node that returns after the recovered cluster has served. **What only this node has of a recovered range is
-/// lost.**
+/// Like [`rejoin`], for a node that returns after the recovered cluster has served. **What only this node has
+/// of a recovered range is lost.**
 ///
 /// # Errors
 ///
@@ -112,13 +116,13 @@ pub fn backup_versions(path: &Path) -> Result<Vec<u32>, Error> {
     Reader::open(path).and_then(versions).map_err(|error| file_error(path, error))
 }
 
-/// Checks a new program against real data, in a test. It decodes each range of a backup, migrates it to that program's version, and
-/// passes it to `inspect`.
+/// Checks a new program against real data, in a test. It decodes each range of a backup, migrates it to that
+/// program's version, and passes it to `inspect`.
 ///
 /// # Errors
 ///
-/// [`Error::Backup`] if the file is damaged, if a step fails or panics, or if a field is dropped that the [`Schema`](crate::Schema) does
-/// not declare as removed.
+/// [`Error::Backup`] if the file is damaged, if a step fails or panics, or if a field is dropped that the
+/// [`Schema`](crate::Schema) does not declare as removed.
 #[doc(alias("dry run", "upgrade test"))]
 pub fn check_backup<S: Shard>(path: impl AsRef<Path>, mut inspect: impl FnMut(S)) -> Result<(), Error> {
     let path = path.as_ref();

@@ -56,14 +56,17 @@ use crate::state::metadata::{Command, Metadata, RESIZE_VERSION, Rejection};
 use crate::types::blocking::lock;
 use crate::{Client, ClientConfig, Config, Event, Shard, StartError, Status, client};
 
-/// One process of a sharded service. It hosts the replicas that the cluster assigns to it. Dropping it stops it.
+/// One process of a sharded service. It hosts the replicas that the cluster assigns to it. Dropping it stops
+/// it.
 ///
-/// As a [`Handle`], it is healthy while it is a member of the metadata group that is in touch with a leader, the first
-/// range exists, and it has its data and its vote in each of its ranges that has a majority. It is not while a replica is damaged or has failed
-/// a migration, nor during a restore. A new node also waits until the replicas of silent nodes are replaced. Its status is its own copy of the metadata, which may be behind.
+/// As a [`Handle`], it is healthy while it is a member of the metadata group that is in touch with a leader,
+/// the first range exists, and it has its data and its vote in each of its ranges that has a majority. It is
+/// not while a replica is damaged or has failed a migration, nor during a restore. A new node also waits
+/// until the replicas of silent nodes are replaced. Its status is its own copy of the metadata, which may be
+/// behind.
 ///
-/// It stops if its disk fails, or if the program cannot read a range's data. A panic in [`Shard::apply`] stops only that
-/// range's replica. A shutdown first hands its leaderships to other nodes.
+/// It stops if its disk fails, or if the program cannot read a range's data. A panic in [`Shard::apply`]
+/// stops only that range's replica. A shutdown first hands its leaderships to other nodes.
 #[doc(alias("node", "multi-raft"))]
 #[must_use = "the server stops when this is dropped"]
 pub struct Server<S: Shard> {
@@ -152,9 +155,11 @@ fn reason(stop: Stop) -> Stop {
 }
 
 impl<S: Shard> Server<S> {
-    /// Starts a server, which then forms or joins its cluster in the background. See the [example](crate#example).
+    /// Starts a server, which then forms or joins its cluster in the background. See the
+    /// [example](crate#example).
     ///
-    /// All its groups share `log` and `transport`. Other crates can use both too, outside [`Config::first_group`].
+    /// All its groups share `log` and `transport`. Other crates can use both too, outside
+    /// [`Config::first_group`].
     ///
     /// # Errors
     ///
@@ -173,8 +178,8 @@ impl<S: Shard> Server<S> {
         Ok(Self { shared, client: Client::of(client), observer, task })
     }
 
-    /// Waits until the server is [healthy](Handle::health), which may take until the other nodes have started. It is cancel
-    /// safe.
+    /// Waits until the server is [healthy](Handle::health), which may take until the other nodes have
+    /// started. It is cancel safe.
     ///
     /// # Errors
     ///

@@ -1,4 +1,5 @@
-//! While nodes run different application versions, a range applies each command as the oldest program reads it.
+//! While nodes run different application versions, a range applies each command as the oldest program reads
+//! it.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -112,8 +112,8 @@ async fn a_range_without_a_copy_starts_empty_only_if_it_is_abandoned() {
     until_repaired(&cluster).await;
 }
 
-/// The holders of the only range run the newer program, so that no replica moves. The last misses a split. The others die once they have
-/// begun to split the new range, if `splits_again` is set.
+/// The holders of the only range run the newer program, so that no replica moves. The last misses a split.
+/// The others die once they have begun to split the new range, if `splits_again` is set.
 async fn missed_split(splits_again: bool) -> (ShardedCluster, Server<Newer>) {
     let slow = |config: &mut Config| {
         patient(config);

@@ -6,8 +6,8 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::ShardedCluster;
 use crate::store::{Command, ms};
 
-/// Kills the last holder of the only range, and returns `delay` after the map lists its successor. The nodes are the holders and that
-/// successor.
+/// Kills the last holder of the only range, and returns `delay` after the map lists its successor. The nodes
+/// are the holders and that successor.
 async fn repairing(replicas: u64, spares: u64, delay: u64) -> (ShardedCluster, Vec<u64>, u64) {
     let (mut cluster, holders) = formed(replicas, spares).await;
     cluster.kill(holders[holders.len() - 1]).await;

@@ -1,8 +1,9 @@
 //! The crate's own code, on a paused clock, a faulty network and disks that lose unsynced writes.
 //!
-//! Each seed grows the data until ranges split, adds a node, and shrinks the data until ranges merge. Most seeds kill one or
-//! two nodes permanently during those steps. Some drain a node, wipe a disk, declare live nodes dead, or upgrade the program or a
-//! canary. Backups run beside the steps. At the end, lost ranges are recovered, and some seeds restore a backup.
+//! Each seed grows the data until ranges split, adds a node, and shrinks the data until ranges merge. Most
+//! seeds kill one or two nodes permanently during those steps. Some drain a node, wipe a disk, declare live
+//! nodes dead, or upgrade the program or a canary. Backups run beside the steps. At the end, lost ranges are
+//! recovered, and some seeds restore a backup.
 
 mod backups;
 mod faults;
@@ -196,8 +197,8 @@ fn is_lost(world: &World, status: &Status, range: &RangeStatus) -> bool {
     2 * nodes.iter().filter(|node| world.dead.borrow().contains(node)).count() >= nodes.len()
 }
 
-/// Each range is on three live nodes and serves, or is lost and reported. Live nodes store only what they are assigned.
-/// Returns the lost ranges.
+/// Each range is on three live nodes and serves, or is lost and reported. Live nodes store only what they are
+/// assigned. Returns the lost ranges.
 async fn check_recovery(operator: &mut User<'_>) -> Result<Vec<PartitionId>, Violation> {
     let cluster = operator.cluster;
     let world = &cluster.program().0;
@@ -258,7 +259,8 @@ async fn check_recovery(operator: &mut User<'_>) -> Result<Vec<PartitionId>, Vio
     Ok(lost.iter().map(|range| range.partition.id()).collect())
 }
 
-/// Recovers the lost ranges from their last copies, which may lack any write. Each range then gets three live nodes.
+/// Recovers the lost ranges from their last copies, which may lack any write. Each range then gets three live
+/// nodes.
 async fn recover(operator: &mut User<'_>, lost: Vec<PartitionId>) -> Result<(), Violation> {
     let cluster = operator.cluster;
     let world = &cluster.program().0;

@@ -1,8 +1,8 @@
-//! Checks a register for linearizability. It is stored in a write-ahead log on a simulated disk that fails, fills up
-//! and loses unsynced writes in a crash.
+//! Checks a register for linearizability. It is stored in a write-ahead log on a simulated disk that fails,
+//! fills up and loses unsynced writes in a crash.
 //!
-//! Print one run with `QUORATE_SEED=3 cargo run -p quorate-sim --example hello_disk`. To see a failure report,
-//! acknowledge writes in `Task::Ask` instead of `Task::Sync`.
+//! Print one run with `QUORATE_SEED=3 cargo run -p quorate-sim --example hello_disk`. To see a failure
+//! report, acknowledge writes in `Task::Ask` instead of `Task::Sync`.
 
 #![warn(deprecated_in_future)]
 

@@ -18,8 +18,8 @@ pub use crate::recorder::{Recorder, Ticket};
 
 /// Simulated clients that send requests to nodes and record a history for the [checkers](crate::check).
 ///
-/// Each client has one request in flight. A request that times out is recorded as *unknown*, because it may still take
-/// effect. The client then continues under a new process ID, and a late response is ignored.
+/// Each client has one request in flight. A request that times out is recorded as *unknown*, because it may
+/// still take effect. The client then continues under a new process ID, and a late response is ignored.
 ///
 /// Give each node a clone of [`answers`](Self::answers) to respond through.
 ///
@@ -143,8 +143,8 @@ impl<I, O> Clients<I, O> {
         self.open.len()
     }
 
-    /// Runs the world under client load until `limit`. `ask` generates each request, which goes to a random running
-    /// node.
+    /// Runs the world under client load until `limit`. `ask` generates each request, which goes to a random
+    /// running node.
     ///
     /// # Errors
     ///

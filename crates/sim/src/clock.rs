@@ -6,8 +6,9 @@ use quorate_core::{Rng, Time};
 
 /// A node's simulated wall clock, which can jump in either direction.
 ///
-/// Use it to timestamp data. For timeouts, use the monotonic time passed to [`Node::handle`](crate::Node::handle),
-/// which can drift and jump forward but not backward. Clones share the clock.
+/// Use it to timestamp data. For timeouts, use the monotonic time passed to
+/// [`Node::handle`](crate::Node::handle), which can drift and jump forward but not backward. Clones share the
+/// clock.
 #[derive(Clone, Debug, Default)]
 pub struct WallClock(Rc<Cell<Time>>);
 

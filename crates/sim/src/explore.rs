@@ -17,10 +17,11 @@ use self::catalogue::Catalogue;
 use crate::node::{Node, Start};
 use crate::violation::Violation;
 
-/// A bounded model checker that explores the event interleavings of a small cluster, up to the configured bounds.
+/// A bounded model checker that explores the event interleavings of a small cluster, up to the configured
+/// bounds.
 ///
-/// It runs the same [`Node`] as a [`World`](crate::World). The search is breadth-first, so a counterexample is a
-/// shortest one. `H` is an optional history variable; see [`remember`](Explorer::remember).
+/// It runs the same [`Node`] as a [`World`](crate::World). The search is breadth-first, so a counterexample
+/// is a shortest one. `H` is an optional history variable; see [`remember`](Explorer::remember).
 ///
 /// ```
 /// use quorate_sim::explore::Explorer;
@@ -57,20 +58,22 @@ use crate::violation::Violation;
 ///
 /// # Transitions
 ///
-/// A step delivers a message, runs a task, fires a pending deadline regardless of its time, crashes and restarts a
-/// node, or injects an [`offer`](Explorer::offer). Loss and delay need no step: the message stays undelivered.
+/// A step delivers a message, runs a task, fires a pending deadline regardless of its time, crashes and
+/// restarts a node, or injects an [`offer`](Explorer::offer). Loss and delay need no step: the message stays
+/// undelivered.
 ///
 /// Identical messages on a link, and identical tasks of a node, are counted up to 30 deliveries. Beyond that,
-/// [`Explored::complete`] is false. For nodes that retransmit, use [`any_duplicates`](Explorer::any_duplicates).
+/// [`Explored::complete`] is false. For nodes that retransmit, use
+/// [`any_duplicates`](Explorer::any_duplicates).
 ///
 /// # State identity
 ///
-/// Nodes are compared by [`Node::fingerprint`], which must cover everything that affects behaviour except times and
-/// RNGs. A node without one fails as `nodes have fingerprints`. Messages and tasks are compared by their `Debug`
-/// output. Each node transition is computed once and cached.
+/// Nodes are compared by [`Node::fingerprint`], which must cover everything that affects behaviour except
+/// times and RNGs. A node without one fails as `nodes have fingerprints`. Messages and tasks are compared by
+/// their `Debug` output. Each node transition is computed once and cached.
 ///
-/// Global states are compared by a 64-bit hash. With 100 million states, the probability of any collision is about 1 in
-/// 4,000.
+/// Global states are compared by a 64-bit hash. With 100 million states, the probability of any collision is
+/// about 1 in 4,000.
 #[doc(alias("model checker", "model checking"))]
 pub struct Explorer<N: Node, H = ()> {
     ids: Vec<NodeId>,
@@ -128,8 +131,8 @@ impl<'a, N, H> Scene<'a, N, H> {
 impl<N: Node<Task: Clone> + Clone> Explorer<N, ()> {
     /// Creates an explorer for the given nodes.
     ///
-    /// `start` builds a node initially and after each crash. It must be deterministic, and the RNG must not affect the
-    /// fingerprinted state.
+    /// `start` builds a node initially and after each crash. It must be deterministic, and the RNG must not
+    /// affect the fingerprinted state.
     pub fn new<I: Into<NodeId>>(
         ids: impl IntoIterator<Item = I>,
         start: impl Fn(Start<N>) -> Result<N, Violation> + 'static,
@@ -155,11 +158,11 @@ impl<N: Node<Task: Clone> + Clone> Explorer<N, ()> {
 
     /// Adds a history variable, such as the set of entries ever committed.
     ///
-    /// After each event, `remember` updates it from the node that handled the event. Read only fingerprinted state.
-    /// Keep the variable small, because it is part of the global state.
+    /// After each event, `remember` updates it from the node that handled the event. Read only fingerprinted
+    /// state. Keep the variable small, because it is part of the global state.
     ///
-    /// **Call this first.** It discards earlier calls to [`property`](Explorer::property), [`goal`](Explorer::goal) and
-    /// [`deadlines`](Explorer::deadlines).
+    /// **Call this first.** It discards earlier calls to [`property`](Explorer::property),
+    /// [`goal`](Explorer::goal) and [`deadlines`](Explorer::deadlines).
     #[doc(alias("history variable", "ghost state"))]
     pub fn remember<H: Clone + Eq + Hash>(
         self,
@@ -206,7 +209,8 @@ impl<N: Node<Task: Clone> + Clone, H: Clone + Eq + Hash> Explorer<N, H> {
         self
     }
 
-    /// Adds an external input: a task delivered at most once per path, at any step, to a node that `fits` accepts.
+    /// Adds an external input: a task delivered at most once per path, at any step, to a node that `fits`
+    /// accepts.
     ///
     /// # Panics
     ///
@@ -223,7 +227,8 @@ impl<N: Node<Task: Clone> + Clone, H: Clone + Eq + Hash> Explorer<N, H> {
         self
     }
 
-    /// Bounds the search by firing a node's deadline only if `may_pass` returns true. By default any deadline can fire.
+    /// Bounds the search by firing a node's deadline only if `may_pass` returns true. By default any deadline
+    /// can fire.
     #[must_use]
     pub fn deadlines(mut self, may_pass: impl Fn(&N, &H) -> bool + 'static) -> Self {
         self.may_pass = Box::new(may_pass);
@@ -232,8 +237,8 @@ impl<N: Node<Task: Clone> + Clone, H: Clone + Eq + Hash> Explorer<N, H> {
 
     /// Enables symmetry reduction: only paths whose first step is on the first node are explored.
     ///
-    /// This divides the state count by up to the number of nodes. It is sound only if nodes start identical except for
-    /// their IDs, and no node, offer, bound, property or history variable favours or orders IDs.
+    /// This divides the state count by up to the number of nodes. It is sound only if nodes start identical
+    /// except for their IDs, and no node, offer, bound, property or history variable favours or orders IDs.
     #[doc(alias = "symmetry reduction")]
     #[must_use]
     pub fn alike(mut self) -> Self {
@@ -241,10 +246,11 @@ impl<N: Node<Task: Clone> + Clone, H: Clone + Eq + Hash> Explorer<N, H> {
         self
     }
 
-    /// Marks tasks that run before the node's next event, unless it crashes first, such as blocking disk writes.
+    /// Marks tasks that run before the node's next event, unless it crashes first, such as blocking disk
+    /// writes.
     ///
-    /// Use this to prune interleavings when delaying a task only delays the messages it sends. Urgent tasks run
-    /// depth-first, and a crash discards those that remain.
+    /// Use this to prune interleavings when delaying a task only delays the messages it sends. Urgent tasks
+    /// run depth-first, and a crash discards those that remain.
     #[must_use]
     pub fn urgent(mut self, is_urgent: impl Fn(&N::Task) -> bool + 'static) -> Self {
         self.is_urgent = Box::new(is_urgent);
@@ -268,7 +274,8 @@ impl<N: Node<Task: Clone> + Clone, H: Clone + Eq + Hash> Explorer<N, H> {
         self
     }
 
-    /// Allows unlimited redelivery. This can need fewer states than a bound, because deliveries are not counted.
+    /// Allows unlimited redelivery. This can need fewer states than a bound, because deliveries are not
+    /// counted.
     #[must_use]
     pub fn any_duplicates(mut self) -> Self {
         self.duplicates = state::ANY - 1;
@@ -277,9 +284,9 @@ impl<N: Node<Task: Clone> + Clone, H: Clone + Eq + Hash> Explorer<N, H> {
 
     /// Prunes obsolete messages, merging states that differ only in them.
     ///
-    /// `lasts` must return true only if a message that has no effect on the node now can never have one later. "No
-    /// effect" means that the node is unchanged and everything it sends is already in flight; the explorer tests that
-    /// itself.
+    /// `lasts` must return true only if a message that has no effect on the node now can never have one
+    /// later. "No effect" means that the node is unchanged and everything it sends is already in flight; the
+    /// explorer tests that itself.
     #[must_use]
     pub fn spent(mut self, lasts: impl Fn(&N, &N::Message) -> bool + 'static) -> Self {
         self.lasts = Some(Box::new(lasts));

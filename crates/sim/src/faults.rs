@@ -16,8 +16,9 @@ pub use crate::promise::{ClockPromise, DiskPromise};
 
 /// The fault injection settings of one run.
 ///
-/// Generate them from the seed with [`draw`](Self::draw) or [`draw_within`](Self::draw_within), or set them directly.
-/// Apply them with [`World::unleash`](crate::World::unleash). A schedule of `None` disables that fault.
+/// Generate them from the seed with [`draw`](Self::draw) or [`draw_within`](Self::draw_within), or set them
+/// directly. Apply them with [`World::unleash`](crate::World::unleash). A schedule of `None` disables that
+/// fault.
 ///
 /// ```
 /// use std::time::Duration;
@@ -52,8 +53,8 @@ pub struct Faults {
     pub victims: Vec<Victim>,
     /// Crashes of newly elected leaders, which expose bugs at the start of a term.
     pub coups: Option<Coup>,
-    /// The maximum number of nodes down at once, or `None` for no limit. Scheduled crashes beyond it are skipped. Nodes
-    /// that crash themselves should consult [`Allowance`](crate::Allowance).
+    /// The maximum number of nodes down at once, or `None` for no limit. Scheduled crashes beyond it are
+    /// skipped. Nodes that crash themselves should consult [`Allowance`](crate::Allowance).
     pub down_max: Option<usize>,
     /// The schedule of process pauses. A paused node's clock keeps running.
     pub pauses: Option<Rhythm>,
@@ -67,8 +68,8 @@ pub struct Faults {
 #[doc(alias("clock skew", "clock drift"))]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Clocks {
-    /// The maximum initial wall-clock offset, in either direction. Despite drift, the total error stays within this
-    /// plus [`jump_max`](Self::jump_max).
+    /// The maximum initial wall-clock offset, in either direction. Despite drift, the total error stays
+    /// within this plus [`jump_max`](Self::jump_max).
     pub skew_max: Duration,
     /// The maximum drift in either direction, in parts per million.
     pub drift_ppm_max: u32,
@@ -80,8 +81,8 @@ pub struct Clocks {
 
 /// Disk faults. The default has none.
 ///
-/// The world implements stalls, for the tasks that [`Node::is_disk_task`](crate::Node::is_disk_task) selects. The node
-/// must inject the other faults itself, for example through `set_chances`, `rot` and `crash` of
+/// The world implements stalls, for the tasks that [`Node::is_disk_task`](crate::Node::is_disk_task) selects.
+/// The node must inject the other faults itself, for example through `set_chances`, `rot` and `crash` of
 /// `quorate_wal::SimulatedDisk`; see `examples/hello_disk.rs`. Declare the supported faults in
 /// [`Node::disk_faults`](crate::Node::disk_faults).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -116,8 +117,8 @@ pub struct Rhythm {
 
 /// Settings for crashing a newly elected leader.
 ///
-/// The fault triggers when [`Node::prominent`](crate::Node::prominent) becomes true. It has no effect unless the node
-/// overrides that method.
+/// The fault triggers when [`Node::prominent`](crate::Node::prominent) becomes true. It has no effect unless
+/// the node overrides that method.
 #[doc(alias = "leader crash")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Coup {
@@ -134,7 +135,8 @@ pub struct Coup {
 pub enum Victim {
     /// One random running node.
     One,
-    /// A node for which [`Node::prominent`](crate::Node::prominent) is true, or a random node if there is none.
+    /// A node for which [`Node::prominent`](crate::Node::prominent) is true, or a random node if there is
+    /// none.
     Prominent,
     /// All nodes at once, as in a power failure.
     All,

@@ -22,7 +22,8 @@ pub struct Link {
     pub straggling: u32,
     /// The maximum extra delay of a straggler.
     pub straggle_max: Duration,
-    /// The probability that a message is corrupted. [`Node::corrupt`](crate::Node::corrupt) decides what is delivered.
+    /// The probability that a message is corrupted. [`Node::corrupt`](crate::Node::corrupt) decides what is
+    /// delivered.
     pub corruption: u32,
 }
 
@@ -43,8 +44,9 @@ impl Link {
 
 /// The simulated network of a [`World`](crate::World).
 ///
-/// A message is lost if its link is cut when it is sent or when it would arrive. Its random faults depend only on the
-/// seed, the link and its sequence number on that link, so traffic on one link does not affect another.
+/// A message is lost if its link is cut when it is sent or when it would arrive. Its random faults depend
+/// only on the seed, the link and its sequence number on that link, so traffic on one link does not affect
+/// another.
 #[derive(Clone, Debug)]
 pub struct Network {
     link: Link,
@@ -75,7 +77,8 @@ pub(crate) struct Deliveries {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Arrival {
     pub(crate) at: Time,
-    /// The seed of this copy's corruption, if any. Each copy has its own, so a clean copy may follow a corrupt one.
+    /// The seed of this copy's corruption, if any. Each copy has its own, so a clean copy may follow a
+    /// corrupt one.
     pub(crate) damage: Option<u64>,
 }
 
@@ -98,8 +101,8 @@ impl Network {
         self.link = link;
     }
 
-    /// Adds or replaces the partition with ID `number`. Partitions can overlap. IDs from 2⁶³ up are reserved for the
-    /// world.
+    /// Adds or replaces the partition with ID `number`. Partitions can overlap. IDs from 2⁶³ up are reserved
+    /// for the world.
     pub fn cut(&mut self, number: u64, partition: Partition) {
         self.partitions.insert(number, partition);
         self.recount();
@@ -108,8 +111,8 @@ impl Network {
     /// The maximum delay that a slow link adds to a message.
     pub const SLOWNESS_MAX: Duration = Duration::from_secs(2);
 
-    /// Multiplies the latency of `links` by `factor` until fault `number` is healed. Where slowdowns overlap, the
-    /// largest applies.
+    /// Multiplies the latency of `links` by `factor` until fault `number` is healed. Where slowdowns overlap,
+    /// the largest applies.
     pub fn slow(&mut self, number: u64, links: Partition, factor: u32) {
         self.slow.insert(number, (links, factor.max(1)));
     }

@@ -15,9 +15,10 @@ pub use quorate_core::{Core, Fingerprint};
 
 /// A simulated process: a sans-IO state machine, with any simulated disk or application around it.
 ///
-/// The required methods mirror [`quorate_core::Core`]. A [`World`](crate::World) passes an event to `handle` and then
-/// executes the actions from `poll`. Model I/O with [`Action::After`], so that a crash can fall between a write and its
-/// completion. See [`World`](crate::World) for an example, or [`Wiring`] to adapt an existing core.
+/// The required methods mirror [`quorate_core::Core`]. A [`World`](crate::World) passes an event to `handle`
+/// and then executes the actions from `poll`. Model I/O with [`Action::After`], so that a crash can fall
+/// between a write and its completion. See [`World`](crate::World) for an example, or [`Wiring`] to adapt an
+/// existing core.
 ///
 /// A node must be deterministic: no system clock, threads or hash-order iteration, and no randomness except
 /// [`Start::rng`].
@@ -77,8 +78,8 @@ pub trait Node {
 
     /// Returns a hash of a message, which is mixed into the trace hash to detect nondeterminism.
     ///
-    /// With the default, `None`, only one message in 16 is hashed, by its [`Debug`](fmt::Debug) output, because
-    /// formatting is expensive.
+    /// With the default, `None`, only one message in 16 is hashed, by its [`Debug`](fmt::Debug) output,
+    /// because formatting is expensive.
     fn digest(message: &Self::Message) -> Option<u64> {
         let _ = message;
         None
@@ -112,8 +113,8 @@ pub trait Node {
 
     /// Returns what is delivered in place of a corrupted message.
     ///
-    /// The default, `None`, drops it, as a checksum would. To test a protocol without checksums, encode the message,
-    /// damage the bytes using the RNG, and decode them.
+    /// The default, `None`, drops it, as a checksum would. To test a protocol without checksums, encode the
+    /// message, damage the bytes using the RNG, and decode them.
     fn corrupt(_message: &Self::Message, _rng: &mut Rng) -> Option<Self::Message> {
         None
     }

@@ -40,8 +40,8 @@ pub enum PartitionKind {
     /// Random directed links are cut.
     #[doc(alias = "asymmetric partition")]
     OneWay,
-    /// Nodes form a line and reach only their neighbours, which can cause endless elections (Howard and Abraham, *Raft
-    /// does not guarantee liveness in the face of network faults*, 2020).
+    /// Nodes form a line and reach only their neighbours, which can cause endless elections (Howard and
+    /// Abraham, *Raft does not guarantee liveness in the face of network faults*, 2020).
     Chain,
 }
 

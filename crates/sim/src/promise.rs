@@ -4,8 +4,8 @@ use crate::partition::PartitionKind;
 
 /// A fault model: the faults that the protocol under test claims to tolerate.
 ///
-/// [`Faults::draw_within`](crate::Faults::draw_within) selects only these. Match the protocol's documentation: a wider
-/// model gives false alarms, and a narrower one misses bugs.
+/// [`Faults::draw_within`](crate::Faults::draw_within) selects only these. Match the protocol's
+/// documentation: a wider model gives false alarms, and a narrower one misses bugs.
 ///
 /// ```
 /// use quorate_sim::links::PartitionKind;
@@ -38,8 +38,8 @@ pub struct Promise {
     pub partitions: Vec<PartitionKind>,
     /// Crashes followed by restarts.
     pub crashes: bool,
-    /// The maximum number of nodes down at once. `None` sets no limit and allows whole-cluster power failures. Nodes
-    /// that crash themselves should consult [`Allowance`](crate::Allowance).
+    /// The maximum number of nodes down at once. `None` sets no limit and allows whole-cluster power
+    /// failures. Nodes that crash themselves should consult [`Allowance`](crate::Allowance).
     pub down_max: Option<usize>,
     /// Process pauses.
     pub pauses: bool,
@@ -64,8 +64,8 @@ pub struct ClockPromise {
 /// The disk fault model. The default allows no faults.
 ///
 /// The world implements only stalls. The node injects the rest, using the rates in
-/// [`Faults::disks`](crate::Faults::disks). [`Seeds`](crate::Seeds) fails a run that enables a fault not declared by
-/// [`Node::disk_faults`](crate::Node::disk_faults).
+/// [`Faults::disks`](crate::Faults::disks). [`Seeds`](crate::Seeds) fails a run that enables a fault not
+/// declared by [`Node::disk_faults`](crate::Node::disk_faults).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct DiskPromise {
     /// I/O stalls temporarily.
@@ -105,8 +105,8 @@ impl Promise {
     }
 }
 
-/// The asynchronous crash-recovery model: all network and process faults, 10 minutes of skew, 10% drift and 60-second
-/// jumps. Disk faults are off, because not every node has a disk.
+/// The asynchronous crash-recovery model: all network and process faults, 10 minutes of skew, 10% drift and
+/// 60-second jumps. Disk faults are off, because not every node has a disk.
 impl Default for Promise {
     fn default() -> Self {
         Self {

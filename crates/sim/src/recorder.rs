@@ -7,8 +7,8 @@ use crate::violation::Violation;
 
 /// A thread-safe, bounded recorder of client operations for the [checkers](crate::check).
 ///
-/// Clones share the history. If a request times out or its node crashes, drop its [`Ticket`]. Its outcome is then
-/// *unknown*: it may have taken effect, or may do so later.
+/// Clones share the history. If a request times out or its node crashes, drop its [`Ticket`]. Its outcome is
+/// then *unknown*: it may have taken effect, or may do so later.
 ///
 /// ```
 /// use quorate_sim::check::{Budget, Call, Register, Value};
@@ -106,14 +106,14 @@ impl<I: Clone, O: Clone> Recorder<I, O> {
 impl<I: Display + Clone, O: Display + Clone> Recorder<I, O> {
     /// Checks that the history is linearizable.
     ///
-    /// If the budget runs out, the recorder overflowed or no operation succeeded, the verdict is unknown. This then
-    /// returns `Ok` and calls [`Trace::note_undecided`]. [`Seeds::check`](crate::Seeds::check) fails if [too
-    /// many](crate::Seeds::with_undecided_max) runs are undecided.
+    /// If the budget runs out, the recorder overflowed or no operation succeeded, the verdict is unknown.
+    /// This then returns `Ok` and calls [`Trace::note_undecided`]. [`Seeds::check`](crate::Seeds::check)
+    /// fails if [too many](crate::Seeds::with_undecided_max) runs are undecided.
     ///
     /// # Errors
     ///
-    /// Returns the violation `history is linearizable`. It includes a minimized counterexample if the trace records
-    /// events, as it does for a failure report.
+    /// Returns the violation `history is linearizable`. It includes a minimized counterexample if the trace
+    /// records events, as it does for a failure report.
     pub fn demand_linearizable<M>(&self, model: &M, budget: &Budget, trace: &Trace) -> Result<(), Violation>
     where
         M: Model<Input = I, Output = O>,
@@ -134,8 +134,8 @@ impl<I: Display + Clone, O: Display + Clone> Recorder<I, O> {
                 trace.note_undecided();
                 Ok(())
             }
-            // Minimization is slow and only serves the report, so it waits until the failing run is replayed with
-            // recording on.
+            // Minimization is slow and only serves the report, so it waits until the failing run is replayed
+            // with recording on.
             Verdict::Violated(found) if !trace.is_verbose() => {
                 let detail = format!("no valid operation order for key {}", found.key);
                 Err(Violation::new("history is linearizable", detail))

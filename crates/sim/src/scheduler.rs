@@ -1,5 +1,5 @@
-//! The fault scheduler: decides when each fault occurs and what it hits. `World` and the async driver queue its
-//! events and apply its effects.
+//! The fault scheduler: decides when each fault occurs and what it hits. `World` and the async driver queue
+//! its events and apply its effects.
 //!
 //! The order of the random draws is frozen, because saved seeds depend on it.
 
@@ -131,8 +131,8 @@ impl Scheduler {
             .then(|| (now + rng.duration(settings.after), Scheduled::LeaderCrash(strike, node)))
     }
 
-    /// The downtime of a crashed leader, if such crashes are still enabled. The two simulators draw it from different
-    /// streams of the fault.
+    /// The downtime of a crashed leader, if such crashes are still enabled. The two simulators draw it from
+    /// different streams of the fault.
     pub(crate) fn leader_downtime(&self, stream: impl FnOnce(u64) -> Rng) -> Option<Duration> {
         let lasting = self.faults.as_ref()?.coups.as_ref()?.lasting.clone();
         Some(stream(self.seed).duration(lasting))

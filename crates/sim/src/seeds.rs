@@ -99,8 +99,9 @@ pub struct Summary {
     pub undecided: u64,
     /// The lowest seed with an inconclusive check.
     pub undecided_first: Option<u64>,
-    /// The number of runs with no liveness check ([`World::demand`](crate::World::demand) or [`Trace::note_demanded`])
-    /// after fault injection began. A cluster that makes no progress would pass them.
+    /// The number of runs with no liveness check ([`World::demand`](crate::World::demand) or
+    /// [`Trace::note_demanded`]) after fault injection began. A cluster that makes no progress would pass
+    /// them.
     pub undemanding: u64,
 }
 
@@ -114,7 +115,8 @@ pub struct SeedsError {
 }
 
 impl Seeds {
-    /// Creates a parallel runner for the `default` seeds, unless the [environment](Self#environment) selects others.
+    /// Creates a parallel runner for the `default` seeds, unless the [environment](Self#environment) selects
+    /// others.
     ///
     /// `replay` is the command that runs this test. Failure reports print it after `QUORATE_SEED=…`.
     ///
@@ -182,18 +184,20 @@ impl Seeds {
         self
     }
 
-    /// Sets the number of events after which a [`World`](crate::World) fails as `a run ends`. Default: 100 million.
+    /// Sets the number of events after which a [`World`](crate::World) fails as `a run ends`. Default: 100
+    /// million.
     #[must_use]
     pub fn with_events_max(mut self, events: u64) -> Self {
         self.events_max = Some(events);
         self
     }
 
-    /// Sets the share of inconclusive runs above which [`check`](Self::check) and [`check_twice`](Self::check_twice)
-    /// fail, in parts per million. Default: 100,000 (10%).
+    /// Sets the share of inconclusive runs above which [`check`](Self::check) and
+    /// [`check_twice`](Self::check_twice) fail, in parts per million. Default: 100,000 (10%).
     ///
-    /// Severe faults may rightly stop all operations. So runs that are inconclusive only because no operation succeeded
-    /// have their own limit: this one or 90%, whichever is higher. It does not apply to a single seed.
+    /// Severe faults may rightly stop all operations. So runs that are inconclusive only because no operation
+    /// succeeded have their own limit: this one or 90%, whichever is higher. It does not apply to a single
+    /// seed.
     #[must_use]
     pub fn with_undecided_max(mut self, millionths: u32) -> Self {
         self.undecided_max = millionths;
@@ -231,8 +235,9 @@ impl Seeds {
 
     /// Tests determinism: like [`run`](Seeds::run), but runs each seed twice and compares the trace hashes.
     ///
-    /// The hash covers events, their times and message losses. Implement [`Node::digest`](crate::Node::digest) and
-    /// [`Node::fingerprint`](crate::Node::fingerprint) to cover message contents and node state.
+    /// The hash covers events, their times and message losses. Implement
+    /// [`Node::digest`](crate::Node::digest) and [`Node::fingerprint`](crate::Node::fingerprint) to cover
+    /// message contents and node state.
     ///
     /// # Errors
     ///
@@ -293,12 +298,13 @@ impl Seeds {
         }
     }
 
-    /// Calls [`run`](Seeds::run) and prints a summary, for use in a test. On failure it saves a diagram and a ShiViz
-    /// log.
+    /// Calls [`run`](Seeds::run) and prints a summary, for use in a test. On failure it saves a diagram and a
+    /// ShiViz log.
     ///
     /// # Panics
     ///
-    /// With the failure report if a seed fails, or if too many runs are [undecided](Self::with_undecided_max).
+    /// With the failure report if a seed fails, or if too many runs are
+    /// [undecided](Self::with_undecided_max).
     pub fn check<S>(&self, scenario: S)
     where
         S: Fn(&mut Run) -> Result<(), Violation> + Sync,

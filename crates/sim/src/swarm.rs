@@ -11,12 +11,12 @@ use crate::reduction::Reduction;
 
 /// Generates and records a run's random options, for swarm testing.
 ///
-/// Enabling all faults at once blocks the progress that rare bugs need. So each run selects its own subset of faults
-/// and their intensity (Groce et al., *Swarm Testing*, ISSTA 2012).
+/// Enabling all faults at once blocks the progress that rare bugs need. So each run selects its own subset of
+/// faults and their intensity (Groce et al., *Swarm Testing*, ISSTA 2012).
 ///
-/// An option depends only on the seed, its name and how often that name was used before. Adding or pinning one leaves
-/// the others unchanged; see [`Reduction`]. List choices from mildest to harshest, because shrinking moves toward the
-/// first. Pick the cluster size here too, so that it can shrink.
+/// An option depends only on the seed, its name and how often that name was used before. Adding or pinning
+/// one leaves the others unchanged; see [`Reduction`]. List choices from mildest to harshest, because
+/// shrinking moves toward the first. Pick the cluster size here too, so that it can shrink.
 ///
 /// ```
 /// use quorate_sim::Swarm;
@@ -119,8 +119,8 @@ impl Swarm {
         )
     }
 
-    /// Picks a non-empty subset of the first 63 `choices`, including each with the given probability in parts per
-    /// million.
+    /// Picks a non-empty subset of the first 63 `choices`, including each with the given probability in parts
+    /// per million.
     ///
     /// # Panics
     ///

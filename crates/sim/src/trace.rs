@@ -19,8 +19,8 @@ use crate::violation::Violation;
 
 /// A run's event trace: a running hash and, optionally, records of the latest events.
 ///
-/// Records cost far more than the hash, so [`Seeds`](crate::Seeds) enables them only when it replays a seed for a
-/// report. Clones share the trace.
+/// Records cost far more than the hash, so [`Seeds`](crate::Seeds) enables them only when it replays a seed
+/// for a report. Clones share the trace.
 ///
 /// ```
 /// use quorate_sim::traces::Trace;
@@ -153,7 +153,8 @@ impl Trace {
         inner.unleashed && !inner.demanded
     }
 
-    /// Sets the number of events after which a [`World`](crate::World) fails as `a run ends`. Default: 100 million.
+    /// Sets the number of events after which a [`World`](crate::World) fails as `a run ends`. Default: 100
+    /// million.
     pub fn set_events_max(&self, events_max: u64) {
         self.0.borrow_mut().events_max = events_max;
     }
@@ -215,19 +216,20 @@ impl Trace {
 
     /// Renders the last `events_max` events as an SVG space-time diagram.
     ///
-    /// It shows a lifeline per node, roles as bands, messages as arrows (dashed if lost), faults and the violation.
-    /// Time runs downward, and idle periods are compressed.
+    /// It shows a lifeline per node, roles as bands, messages as arrows (dashed if lost), faults and the
+    /// violation. Time runs downward, and idle periods are compressed.
     ///
-    /// Below, a Raft leader is partitioned from three of its four peers, accepts a command and crashes. Another node is
-    /// elected, and the unacknowledged command is lost. The workspace's `spacetime` example draws this diagram.
+    /// Below, a Raft leader is partitioned from three of its four peers, accepts a command and crashes.
+    /// Another node is elected, and the unacknowledged command is lost. The workspace's `spacetime` example
+    /// draws this diagram.
     ///
     #[doc = include_str!("../docs/spacetime.svg")]
     pub fn picture(&self, title: &str, events_max: usize) -> String {
         picture(&self.records(), title, events_max)
     }
 
-    /// Returns a log with vector clocks for [ShiViz](https://bestchai.bitbucket.io/shiviz/). Use ShiViz's default
-    /// parser expression.
+    /// Returns a log with vector clocks for [ShiViz](https://bestchai.bitbucket.io/shiviz/). Use ShiViz's
+    /// default parser expression.
     pub fn shiviz(&self) -> String {
         shiviz(&self.records())
     }

@@ -66,8 +66,8 @@ pub trait Wiring: Core + Sized {
     /// Converts a simulator event to a core input.
     fn input(event: Event<Wired<Self>>) -> Self::Input;
 
-    /// Converts a core output to an action, or returns `None` to ignore it. Map a write to an [`Action::After`] whose
-    /// task is the completion.
+    /// Converts a core output to an action, or returns `None` to ignore it. Map a write to an
+    /// [`Action::After`] whose task is the completion.
     fn action(output: Self::Output) -> Option<Action<Wired<Self>>>;
 }
 

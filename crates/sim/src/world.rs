@@ -31,10 +31,11 @@ use crate::violation::Violation;
 
 /// A deterministic discrete-event simulator: a cluster's nodes, network and clocks in one thread.
 ///
-/// Time jumps from event to event. Simultaneous events run in the order in which they were scheduled. All randomness
-/// comes from the seed, so a run of deterministic nodes replays exactly.
+/// Time jumps from event to event. Simultaneous events run in the order in which they were scheduled. All
+/// randomness comes from the seed, so a run of deterministic nodes replays exactly.
 ///
-/// Inject random faults with [`unleash`](Self::unleash), as the [crate example](crate#example) does, or script them:
+/// Inject random faults with [`unleash`](Self::unleash), as the [crate example](crate#example) does, or
+/// script them:
 ///
 /// ```
 /// use std::time::Duration;
@@ -216,8 +217,8 @@ impl<N: Node> World<N> {
 
     /// Returns the network, for example to change its latency.
     ///
-    /// Direct changes are not traced, so prefer [`cut`](World::cut), [`slow`](World::slow) and [`clog`](World::clog)
-    /// for faults. Those use a separate range of fault IDs.
+    /// Direct changes are not traced, so prefer [`cut`](World::cut), [`slow`](World::slow) and
+    /// [`clog`](World::clog) for faults. Those use a separate range of fault IDs.
     pub fn network(&mut self) -> &mut Network {
         &mut self.network
     }
@@ -254,8 +255,8 @@ impl<N: Node> World<N> {
 
     /// Schedules a task, such as a client request, on a node after `delay`. A crash cancels it.
     ///
-    /// Returns `false` if the node is down or shrinking removed the task. Later checks must not expect such a task to
-    /// run, or shrinking will mistake its absence for the original failure.
+    /// Returns `false` if the node is down or shrinking removed the task. Later checks must not expect such a
+    /// task to run, or shrinking will mistake its absence for the original failure.
     pub fn task(&mut self, node: NodeId, delay: Duration, task: N::Task) -> bool {
         if self.reduction.without_tasks.contains(&self.trace.next_task()) {
             return false;
@@ -297,7 +298,8 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Checks liveness: runs until `reached` returns true, for at most `within`. Usually follows [`heal`](World::heal).
+    /// Checks liveness: runs until `reached` returns true, for at most `within`. Usually follows
+    /// [`heal`](World::heal).
     ///
     /// # Errors
     ///

@@ -1,4 +1,5 @@
-//! The explorer tries every order of events, each duplicate and each crash, and finds a shortest path to a violation.
+//! The explorer tries every order of events, each duplicate and each crash, and finds a shortest path to a
+//! violation.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -261,8 +262,9 @@ fn reaching_the_state_limit_is_reported() {
 
 #[test]
 fn a_violation_from_an_incomplete_fingerprint_is_not_confirmed() {
-    // Both orders leave the node with one fingerprint, and only one of them with a secret. The explorer keeps the
-    // node's state from the first order, so it wrongly reports a violation on the path that the second order opens.
+    // Both orders leave the node with one fingerprint, and only one of them with a secret. The explorer keeps
+    // the node's state from the first order, so it wrongly reports a violation on the path that the second
+    // order opens.
     let found = Explorer::new([2u64], |_| Ok(Toy { is_known: true, ..Toy::default() }))
         .offer("hears, and hides something", || Order::Hide, |toy: &Toy| toy.heard == 0)
         .offer("hears, and is sent word", || Order::Hear, |toy| toy.heard == 0)

@@ -1,4 +1,5 @@
-//! Golden hashes of fault schedules. A saved seed or reduction must replay in later releases, so never update them.
+//! Golden hashes of fault schedules. A saved seed or reduction must replay in later releases, so never update
+//! them.
 
 use std::time::Duration;
 

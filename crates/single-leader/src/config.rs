@@ -29,41 +29,43 @@ pub struct Config {
     /// [`Promotion::Lossless`](super::Promotion::Lossless) relies on it; see
     /// [`Error::Mismatch`](super::Error::Mismatch).
     pub acknowledge: Acknowledge,
-    /// Maximum unreplicated writes; further writes are rejected until a follower catches up. Default: unlimited;
-    /// minimum: 1.
+    /// Maximum unreplicated writes; further writes are rejected until a follower catches up. Default:
+    /// unlimited; minimum: 1.
     ///
-    /// It bounds the loss in an asynchronous failover to the most advanced follower, even if the old leader is
-    /// partitioned and still running.
+    /// It bounds the loss in an asynchronous failover to the most advanced follower, even if the old leader
+    /// is partitioned and still running.
     pub exposed_max: u64,
-    /// Log retention on disk, in bytes. A follower that falls further behind needs a full state transfer, so size it
-    /// for the longest expected outage. Each entry also takes up to 16 bytes of memory. Default: 64 MiB.
+    /// Log retention on disk, in bytes. A follower that falls further behind needs a full state transfer, so
+    /// size it for the longest expected outage. Each entry also takes up to 16 bytes of memory. Default: 64
+    /// MiB.
     pub log_bytes_max: u64,
-    /// Bytes of recent entries cached in memory, so that current followers cause no disk reads. Default: 4 MiB.
+    /// Bytes of recent entries cached in memory, so that current followers cause no disk reads. Default: 4
+    /// MiB.
     pub tail_bytes_max: usize,
-    /// Bytes of entries or records per message; a larger one is sent alone. A follower gets one batch per round trip.
-    /// Default: 256 KiB; minimum: 1 KiB.
+    /// Bytes of entries or records per message; a larger one is sent alone. A follower gets one batch per
+    /// round trip. Default: 256 KiB; minimum: 1 KiB.
     pub batch_bytes_max: usize,
-    /// Heartbeat interval of an idle leader. Followers know their staleness to within this plus a round trip. Default:
-    /// 100 ms; minimum: 1 ms.
+    /// Heartbeat interval of an idle leader. Followers know their staleness to within this plus a round trip.
+    /// Default: 100 ms; minimum: 1 ms.
     pub idle: Duration,
-    /// Time beyond [`idle`](Self::idle) after which an unanswered request is resent. Use about ten round trips.
-    /// The wait doubles with each resend, up to eight times. Default: 200 ms; minimum: 1 ms.
+    /// Time beyond [`idle`](Self::idle) after which an unanswered request is resent. Use about ten round
+    /// trips. The wait doubles with each resend, up to eight times. Default: 200 ms; minimum: 1 ms.
     pub resend_after: Duration,
     /// Maximum writes awaiting acknowledgement. Default: 16,384; minimum: 1.
     pub writes_max: usize,
     /// Maximum waiting reads. Default: 16,384; minimum: 1.
     pub reads_max: usize,
-    /// Maximum size of a log entry: its keys and values, 8 bytes per change and a 28-byte header. It must fit in a
-    /// transport message. Default: 1 MiB; range: 64 bytes to 64 MiB.
+    /// Maximum size of a log entry: its keys and values, 8 bytes per change and a 28-byte header. It must fit
+    /// in a transport message. Default: 1 MiB; range: 64 bytes to 64 MiB.
     pub entry_bytes_max: usize,
-    /// Maximum keys that a node repairs individually after a rollback. With more, or with over 1 MiB of keys, it does a
-    /// full state transfer. Default: 16,384.
+    /// Maximum keys that a node repairs individually after a rollback. With more, or with over 1 MiB of keys,
+    /// it does a full state transfer. Default: 16,384.
     pub mend_keys_max: usize,
 }
 
 impl Config {
-    /// Creates a configuration with defaults for a single data centre. Writes wait for one follower, if the group has
-    /// any.
+    /// Creates a configuration with defaults for a single data centre. Writes wait for one follower, if the
+    /// group has any.
     pub fn new(node: impl Into<NodeId>, members: impl IntoIterator<Item = impl Into<NodeId>>) -> Self {
         let members: BTreeSet<NodeId> = members.into_iter().map(Into::into).collect();
         Self {
@@ -87,11 +89,11 @@ impl Config {
         }
     }
 
-    /// Bootstraps a new group with this initial leader ([`Start::Found`]). Use it on all members, on their first start
-    /// only.
+    /// Bootstraps a new group with this initial leader ([`Start::Found`]). Use it on all members, on their
+    /// first start only.
     ///
-    /// A leader that loses its storage and starts with it again creates a second log. It steps down when it hears from
-    /// the group ([`Event::Unfollowed`](super::Event::Unfollowed)).
+    /// A leader that loses its storage and starts with it again creates a second log. It steps down when it
+    /// hears from the group ([`Event::Unfollowed`](super::Event::Unfollowed)).
     #[doc(alias = "bootstrap")]
     #[must_use]
     pub fn founded_by(mut self, leader: impl Into<NodeId>) -> Self {
@@ -203,19 +205,20 @@ quorate_core::serde_config! {
     serde(rename_all = "snake_case", deny_unknown_fields)
 )]
 pub enum Start {
-    /// Bootstrap a new group, on its first start only. A node that lost its disk must use [`Start::Join`]: in the
-    /// group's first epoch it would otherwise count without the other members confirming the leader.
+    /// Bootstrap a new group, on its first start only. A node that lost its disk must use [`Start::Join`]: in
+    /// the group's first epoch it would otherwise count without the other members confirming the leader.
     #[doc(alias = "bootstrap")]
     Found {
         /// The initial leader.
         leader: NodeId,
     },
-    /// Join as a new node or after losing the disk. The node copies the leader's data, and counts once it holds all
-    /// that it could have acknowledged before.
+    /// Join as a new node or after losing the disk. The node copies the leader's data, and counts once it
+    /// holds all that it could have acknowledged before.
     Join,
 }
 
-/// The acknowledgement mode: how many followers must store a write before it returns. The leader always syncs it first.
+/// The acknowledgement mode: how many followers must store a write before it returns. The leader always syncs
+/// it first.
 #[doc(alias("write concern", "synchronous replication"))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]

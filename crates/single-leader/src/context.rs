@@ -167,7 +167,8 @@ impl Ctx {
         self.sync == SyncState::CaughtUp && !self.is_resyncing()
     }
 
-    /// Whether `to` may get entries and records from here. A leader serves all nodes, and a follower its candidate.
+    /// Whether `to` may get entries and records from here. A leader serves all nodes, and a follower its
+    /// candidate.
     pub(crate) fn may_serve(&self, to: NodeId) -> bool {
         let to_candidate =
             self.role == Role::Follower && self.state.leader == Some(to) && !self.is_discarding();
@@ -190,7 +191,8 @@ impl Ctx {
         self.out.push(Output::Send { to, message, urgency });
     }
 
-    /// Sends on the bulk lane after the next sync, so that no peer learns of a write that a crash could undo here.
+    /// Sends on the bulk lane after the next sync, so that no peer learns of a write that a crash could undo
+    /// here.
     pub(crate) fn send_after_sync(&mut self, to: NodeId, payload: Payload) {
         self.out.defer(Deferred::Send { to, epoch: self.state.epoch, payload: Box::new(payload) });
     }

@@ -1,9 +1,9 @@
 //! Promotion to leader.
 //!
-//! A lossless promotion begins with a pre-vote, and starts a new epoch only if it can succeed. The group takes no
-//! writes while a candidate fetches entries, so the node first catches up with a leader that still serves it. If the
-//! promotion then stalls, the old leader, the failed candidate and the other nodes each try a lossless promotion, in that
-//! order.
+//! A lossless promotion begins with a pre-vote, and starts a new epoch only if it can succeed. The group
+//! takes no writes while a candidate fetches entries, so the node first catches up with a leader that still
+//! serves it. If the promotion then stalls, the old leader, the failed candidate and the other nodes each try
+//! a lossless promotion, in that order.
 
 use std::collections::BTreeMap;
 
@@ -219,10 +219,11 @@ impl Election {
         Candidacy { request, deadline, needed, not_before, donor: None }
     }
 
-    /// Returns the epoch for a candidacy. The boot ID keeps a restored node from choosing one that it has used.
+    /// Returns the epoch for a candidacy. The boot ID keeps a restored node from choosing one that it has
+    /// used.
     ///
-    /// A backup that takes over alone starts a new cluster instance. Survivors of the old one then keep their data,
-    /// also when the backup was restored into a staging group.
+    /// A backup that takes over alone starts a new cluster instance. Survivors of the old one then keep their
+    /// data, also when the backup was restored into a staging group.
     pub(crate) fn next_epoch(&self, cx: &mut Ctx, candidacy: &Candidacy) -> Epoch {
         let store = StoreId::new(cx.store.get() ^ u128::from(cx.boot.get()) << 64);
         if !self.is_rebuild(cx, candidacy.needed) {
@@ -232,14 +233,14 @@ impl Election {
         Epoch { number: cx.state.epoch.number + REBUILD_EPOCHS, store }
     }
 
-    /// Whether a promotion that fences this many peers starts a new cluster instance. A node that has joined another's
-    /// rebuild takes over within that instance.
+    /// Whether a promotion that fences this many peers starts a new cluster instance. A node that has joined
+    /// another's rebuild takes over within that instance.
     fn is_rebuild(&self, cx: &Ctx, fenced: usize) -> bool {
         fenced == 0 && cx.group.restore == Some(Restore::Backup) && !self.has_joined_rebuild
     }
 
-    /// Adopts another cluster instance, if this node has none, or if it is empty or a restored backup and `history` is
-    /// a later rebuild of its group. Returns whether it did.
+    /// Adopts another cluster instance, if this node has none, or if it is empty or a restored backup and
+    /// `history` is a later rebuild of its group. Returns whether it did.
     pub(crate) fn join_instance(&mut self, cx: &mut Ctx, history: StoreId, epoch: Epoch) -> bool {
         let is_rebuild = history.get() as u64 == cx.state.history.get() as u64 && epoch > cx.state.epoch;
         let is_empty = !cx.state.is_trusted && cx.log.last() == Mark::ZERO;
@@ -270,7 +271,8 @@ impl Election {
         }
     }
 
-    /// Announces the epoch. A leader tells silent peers. A candidate tells all, which postpones their timeouts.
+    /// Announces the epoch. A leader tells silent peers. A candidate tells all, which postpones their
+    /// timeouts.
     pub(crate) fn claim(&mut self, cx: &mut Ctx, followers: &Followers) {
         if cx.role == Role::Follower || !cx.is_epoch_durable || cx.now < self.claim_at {
             return;
@@ -304,8 +306,8 @@ impl Election {
 }
 
 impl PreVote {
-    /// Fails while this node is more than one batch behind a leader that may be working. Extends the pre-vote if the leader
-    /// does send entries.
+    /// Fails while this node is more than one batch behind a leader that may be working. Extends the pre-vote
+    /// if the leader does send entries.
     fn await_catch_up(&mut self, cx: &Ctx, puller: &Puller) -> Result<(), Error> {
         let bytes = puller.lag_bytes(cx);
         let is_far = bytes > cx.config.batch_bytes_max as u64 || cx.is_resyncing() || cx.sync.is_installing();
@@ -406,5 +408,6 @@ fn rank(cx: &Ctx) -> u32 {
     if cx.owns_epoch() { 2 } else { 3 + cx.config.members.range(..cx.config.node).count() as u32 }
 }
 
-/// A rebuild skips the epochs that the lost group may have used, so that their log positions are reported as lost.
+/// A rebuild skips the epochs that the lost group may have used, so that their log positions are reported as
+/// lost.
 const REBUILD_EPOCHS: u64 = 1 << 32;

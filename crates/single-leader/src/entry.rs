@@ -9,13 +9,14 @@ use quorate_storage::internal::wire::{Reader, ReaderExt};
 pub struct Epoch {
     /// Increases with each promotion; zero before the first leader.
     pub number: u64,
-    /// Distinguishes epochs with the same number. It is derived from the leader's store ID, and increases with the
-    /// leader's first write after a restart.
+    /// Distinguishes epochs with the same number. It is derived from the leader's store ID, and increases
+    /// with the leader's first write after a restart.
     pub store: StoreId,
 }
 
 impl Epoch {
-    /// Whether both are of one lineage: the epoch of a promotion, and its renewals after restarts of that leader.
+    /// Whether both are of one lineage: the epoch of a promotion, and its renewals after restarts of that
+    /// leader.
     pub(crate) fn is_related(self, other: Self) -> bool {
         let distance = self.store.get().abs_diff(other.store.get());
         self.number == other.number && distance % RENEWAL_STEP == 0 && distance < RENEWAL_STEP << 56
@@ -30,8 +31,8 @@ impl Epoch {
 
 /// A log position: an entry's epoch and index.
 ///
-/// A write returns its position. Pass it to [`Freshness::after`](super::Freshness::after) to read that write on a
-/// follower. Of two logs, the one with the greater last position is more up to date.
+/// A write returns its position. Pass it to [`Freshness::after`](super::Freshness::after) to read that write
+/// on a follower. Of two logs, the one with the greater last position is more up to date.
 #[doc(alias("LSN", "log position"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Mark {
@@ -67,9 +68,9 @@ impl Change {
     }
 }
 
-/// Encodes an entry for storage and messages: the epoch's number (8 bytes) and store ID (16), then the number of
-/// changes (4). Each change has the lengths of its key and value (4 each; all ones for a delete), the key and the
-/// value.
+/// Encodes an entry for storage and messages: the epoch's number (8 bytes) and store ID (16), then the number
+/// of changes (4). Each change has the lengths of its key and value (4 each; all ones for a delete), the key
+/// and the value.
 pub(crate) fn encode(epoch: Epoch, changes: &[Change]) -> Bytes {
     let mut out = BytesMut::with_capacity(encoded_len(changes));
     out.put_u64_le(epoch.number);

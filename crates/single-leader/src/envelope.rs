@@ -1,7 +1,8 @@
 //! The typed messages that the protocol logic sends and receives.
 //!
-//! The public [`Message`](super::Message) is frozen at wire format 1, so [`compat`] converts at the node's edge. To
-//! extend the protocol, add a version to [`Hello`], and send new payloads only to peers that have announced it.
+//! The public [`Message`](super::Message) is frozen at wire format 1, so [`compat`] converts at the node's
+//! edge. To extend the protocol, add a version to [`Hello`], and send new payloads only to peers that have
+//! announced it.
 
 pub(crate) mod compat;
 
@@ -75,7 +76,8 @@ pub(crate) enum Hello {
         acknowledged: Mark,
         leader: Option<NodeId>,
         settings: Settings,
-        /// Whether the sender understands [`Fetched::corrupt`] and [`Entries::confirmed_call`]. False for releases 0.1.1 and 0.1.2.
+        /// Whether the sender understands [`Fetched::corrupt`] and [`Entries::confirmed_call`]. False for
+        /// releases 0.1.1 and 0.1.2.
         has_extensions: bool,
     },
 }
@@ -115,8 +117,8 @@ pub(crate) struct Fetched {
     pub(crate) call: u64,
     pub(crate) through: u64,
     pub(crate) records: Vec<(Bytes, Option<Bytes>)>,
-    /// The keys of the page whose records the sender cannot read, in order, each with the checksum of an intact
-    /// copy, or an empty one if that is unknown. They are not in `records`.
+    /// The keys of the page whose records the sender cannot read, in order, each with the checksum of an
+    /// intact copy, or an empty one if that is unknown. They are not in `records`.
     pub(crate) corrupt: Vec<(Bytes, Bytes)>,
     pub(crate) next: Option<Bytes>,
 }
@@ -127,8 +129,8 @@ impl HandshakeId {
     }
 }
 
-/// The ID after which a process incarnation numbers its requests. A late reply to an earlier incarnation then matches
-/// none of them.
+/// The ID after which a process incarnation numbers its requests. A late reply to an earlier incarnation then
+/// matches none of them.
 pub(crate) const fn first_call(boot: BootId) -> u64 {
     boot.get() >> 1
 }

@@ -16,8 +16,8 @@ pub enum Error {
         /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// Too few followers acknowledged in time, or the leader was replaced. The write may still replicate, or be lost in
-    /// a failover.
+    /// Too few followers acknowledged in time, or the leader was replaced. The write may still replicate, or
+    /// be lost in a failover.
     #[error(
         "write outcome unknown: {acked} of {needed} required followers acknowledged; it may still take effect, so \
          read before retrying"
@@ -28,7 +28,8 @@ pub enum Error {
         /// Followers required.
         needed: usize,
     },
-    /// The write was rejected because [`Config::exposed_max`](super::Config::exposed_max) writes are unreplicated.
+    /// The write was rejected because [`Config::exposed_max`](super::Config::exposed_max) writes are
+    /// unreplicated.
     #[error(
         "write rejected: {limit} writes are not yet replicated (`Config::exposed_max`); retry when a follower has \
          caught up"
@@ -54,28 +55,29 @@ pub enum Error {
         /// The configured limit.
         limit: usize,
     },
-    /// The required freshness was not confirmed in time: a follower was waiting for the leader, or the leader for
-    /// confirmation that it still leads. A request also waits while the storage is migrated, and a write while a
-    /// restarted leader checks its log with its peers.
+    /// The required freshness was not confirmed in time: a follower was waiting for the leader, or the leader
+    /// for confirmation that it still leads. A request also waits while the storage is migrated, and a write
+    /// while a restarted leader checks its log with its peers.
     #[error(
         "timed out confirming that this node is up to date; nothing was changed, so retry or use another node"
     )]
     Stale,
-    /// The key's latest write is unacknowledged and could still be lost, so the leader does not return it. Other keys
-    /// remain readable.
+    /// The key's latest write is unacknowledged and could still be lost, so the leader does not return it.
+    /// Other keys remain readable.
     #[error(
         "read timed out: too few followers have acknowledged the latest write; retry when they are reachable"
     )]
     Unacknowledged,
-    /// The log position that the read requires was lost in a failover. This log has a different entry there, or a tail
-    /// that the new leader lacks.
+    /// The log position that the read requires was lost in a failover. This log has a different entry there,
+    /// or a tail that the new leader lacks.
     #[error(
         "read failed: the write at log index {} of epoch {} was lost in a failover; repeat the write or read \
          without its mark",
         .0.index, .0.epoch.number
     )]
     Lost(Mark),
-    /// The node has no log: the leader is unreachable or the group was never [bootstrapped](super::Start::Found).
+    /// The node has no log: the leader is unreachable or the group was never
+    /// [bootstrapped](super::Start::Found).
     #[error(
         "no log on this node: the leader is unreachable or the group was never bootstrapped (use \
          `Config::founded_by` on a new group's first start only)"
@@ -84,8 +86,8 @@ pub enum Error {
     /// State transfer to this node is in progress, or it was restored and has not caught up.
     #[error("request rejected: state transfer to this node is in progress; retry later or use another node")]
     Filling,
-    /// Too few peers are reachable for a lossless promotion. The leader is unchanged. Retry later or promote a
-    /// better-connected node.
+    /// Too few peers are reachable for a lossless promotion. The leader is unchanged. Retry later or promote
+    /// a better-connected node.
     #[error(
         "promotion rejected: reached {fenced} of {needed} required peers; the leader is unchanged, so retry when \
          more are reachable"
@@ -96,8 +98,8 @@ pub enum Error {
         /// Peers required.
         needed: usize,
     },
-    /// A lossless promotion reached enough peers, but some acknowledged writes are only on unreachable nodes. The
-    /// leader is unchanged. Retry when those nodes return.
+    /// A lossless promotion reached enough peers, but some acknowledged writes are only on unreachable nodes.
+    /// The leader is unchanged. Retry when those nodes return.
     #[error(
         "promotion rejected: some acknowledged writes are only on unreachable nodes; the leader is unchanged, so \
          retry when they return"
@@ -105,8 +107,8 @@ pub enum Error {
     Missing,
     /// Peers became unreachable during the promotion, after the old leader stepped down.
     ///
-    /// The group recovers without loss once the old leader or this node reaches enough peers. To recover sooner,
-    /// promote a node that does.
+    /// The group recovers without loss once the old leader or this node reaches enough peers. To recover
+    /// sooner, promote a node that does.
     #[error(
         "promotion interrupted: {fenced} of {needed} required peers follow this node and the group has no leader; \
          wait for it to recover or promote a node that reaches enough peers"
@@ -132,8 +134,8 @@ pub enum Error {
          overwrite the key"
     )]
     Corrupt,
-    /// The leader acknowledged writes under settings that conflict with this node's, so a promotion might not be
-    /// lossless. The leader is unchanged.
+    /// The leader acknowledged writes under settings that conflict with this node's, so a promotion might not
+    /// be lossless. The leader is unchanged.
     #[error(
         "promotion rejected: `Config::{field}` differs from the leader's; restart this node with the leader's \
          setting, or let it catch up after a change"
@@ -143,8 +145,8 @@ pub enum Error {
         /// The field of [`Config`](super::Config): `acknowledge` or `members`.
         field: &'static str,
     },
-    /// The leader is working, and this node did not catch up with it in time for a lossless promotion. The leader is
-    /// unchanged, and the node goes on catching up.
+    /// The leader is working, and this node did not catch up with it in time for a lossless promotion. The
+    /// leader is unchanged, and the node goes on catching up.
     #[error(
         "promotion rejected: this node is still catching up, {bytes} bytes of log behind the leader; the leader is \
          unchanged, so retry or use a longer timeout"

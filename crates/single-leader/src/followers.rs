@@ -1,5 +1,5 @@
-//! Tracks the nodes that pull from this one and serves them log entries. A leader does this for all peers, and a
-//! follower for the candidate that catches up from it.
+//! Tracks the nodes that pull from this one and serves them log entries. A leader does this for all peers,
+//! and a follower for the candidate that catches up from it.
 
 use std::collections::BTreeMap;
 
@@ -39,12 +39,14 @@ pub(crate) struct Follower {
     answered: (u64, Moment),
     /// The latest time at which it is known to have followed this node.
     confirmed: Option<Moment>,
-    /// The ID and arrival of the oldest pull whose reads still wait for this node's leadership to be confirmed.
+    /// The ID and arrival of the oldest pull whose reads still wait for this node's leadership to be
+    /// confirmed.
     unconfirmed: Option<(u64, Moment)>,
     /// Whether it runs a release that does not understand [`Entries::confirmed_call`].
     needs_age: bool,
     reading: Option<ReadId>,
-    /// The request that the last batch answered, its position and the time, until the peer has had a reply since.
+    /// The request that the last batch answered, its position and the time, until the peer has had a reply
+    /// since.
     in_flight: Option<(u64, Mark, Moment)>,
 }
 
@@ -105,8 +107,9 @@ impl Followers {
         nth_greatest(self.matched().map(|(_, index)| index), rank).unwrap_or(0).min(cx.log.durable())
     }
 
-    /// The latest time at which no later leader can have acknowledged a write: it would have had to fence one of the
-    /// nodes that still followed this one. Asynchronous mode gives no such proof, and returns the current time.
+    /// The latest time at which no later leader can have acknowledged a write: it would have had to fence one
+    /// of the nodes that still followed this one. Asynchronous mode gives no such proof, and returns the
+    /// current time.
     pub(crate) fn confirmed(&self, cx: &Ctx) -> Option<Moment> {
         if cx.is_unverified {
             return None;
@@ -122,9 +125,9 @@ impl Followers {
 
     /// As [`confirmed`](Self::confirmed), for a reply to `node`.
     ///
-    /// A node with new storage must get all that its lost storage acknowledged, even to a later leader. So all other
-    /// members must confirm this one. Members with new storage may have been that leader, so the confirmation must
-    /// also be later than their first pull.
+    /// A node with new storage must get all that its lost storage acknowledged, even to a later leader. So
+    /// all other members must confirm this one. Members with new storage may have been that leader, so the
+    /// confirmation must also be later than their first pull.
     fn confirmed_for(&self, cx: &Ctx, node: NodeId) -> Option<Moment> {
         let is_new = self.0.get(&node).is_none_or(|peer| peer.witness.is_none());
         if !is_new || cx.config.replicas() == 0 {
@@ -232,7 +235,8 @@ impl Followers {
                 self.send_entries(cx, to, Vec::new());
             }
         } else if peer.in_flight.is_some_and(|(_, position, _)| position == after) {
-            // This follows the batch on its lane. If the peer gets it and still lacks the batch, that was lost.
+            // This follows the batch on its lane. If the peer gets it and still lacks the batch, that was
+            // lost.
             self.send_entries(cx, to, Vec::new());
         } else if let Some(entries) = cx.log.recent(after.index + 1, durable, cx.config.batch_bytes_max) {
             self.send_entries(cx, to, entries);
@@ -299,7 +303,8 @@ impl Follower {
     }
 }
 
-/// Compacts the log past the corrupt segment that held `index`. The next intact entry is at `intact`, if known.
+/// Compacts the log past the corrupt segment that held `index`. The next intact entry is at `intact`, if
+/// known.
 fn drop_damaged(cx: &mut Ctx, index: u64, intact: Option<u64>, page: &Scanned) {
     cx.event(Event::Damaged { index });
     let corrupt = page.records.first().filter(|(key, segment)| read_segment(key, segment).is_none());

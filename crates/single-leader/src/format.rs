@@ -1,8 +1,8 @@
 //! Storage format 2: record checksums, log segments and the migration from format 1.
 //!
-//! A record's checksum is stored under the same key in a second keyspace. [`RECORDS`] so holds the plain values, and a
-//! record that is missing or under a corrupt key is detected. The log entries of a batch share one storage record, a
-//! segment, whose key is the index of its last entry.
+//! A record's checksum is stored under the same key in a second keyspace. [`RECORDS`] so holds the plain
+//! values, and a record that is missing or under a corrupt key is detected. The log entries of a batch share
+//! one storage record, a segment, whose key is the index of its last entry.
 
 use std::collections::VecDeque;
 
@@ -55,8 +55,9 @@ impl Unverified {
 
 /// The checksum that identifies an intact copy of a corrupt record. It is empty if that is unknown.
 ///
-/// Another value changes about half the bits of its checksum. If only a few differ, or only one byte, the stored checksum
-/// is what is damaged. Otherwise either can be left from an earlier value, which a lagging node may have too.
+/// Another value changes about half the bits of its checksum. If only a few differ, or only one byte, the
+/// stored checksum is what is damaged. Otherwise either can be left from an earlier value, which a lagging
+/// node may have too.
 pub(crate) fn expected_checksum(key: &[u8], record: Option<&Bytes>, stored: Option<&Bytes>) -> Bytes {
     let Some((record, stored)) = record.zip(stored.filter(|it| it.len() == TRAILER_BYTES)) else {
         return Bytes::new();

@@ -77,7 +77,8 @@ pub enum Request {
     Write {
         /// The changes, in order.
         changes: Vec<Change>,
-        /// Overrides the configured mode. With a weaker mode, even a [`Promotion::Lossless`] can lose the write.
+        /// Overrides the configured mode. With a weaker mode, even a [`Promotion::Lossless`] can lose the
+        /// write.
         acknowledge: Option<Acknowledge>,
     },
     /// Read keys from one consistent snapshot.
@@ -115,10 +116,10 @@ pub struct Freshness {
     pub after: Option<Mark>,
     /// A staleness bound: the read includes the writes acknowledged at least this long ago, under any leader.
     ///
-    /// With zero, the node asks for the leader's position and the leader confirms its leadership, in two round trips.
-    /// If writes wait for exactly one follower, this read is linearizable on any node. If they wait for more, a
-    /// follower can return an unacknowledged write that may be lost. In asynchronous mode, the bound refers only to the
-    /// leader that this node follows.
+    /// With zero, the node asks for the leader's position and the leader confirms its leadership, in two
+    /// round trips. If writes wait for exactly one follower, this read is linearizable on any node. If they
+    /// wait for more, a follower can return an unacknowledged write that may be lost. In asynchronous mode,
+    /// the bound refers only to the leader that this node follows.
     ///
     /// A new or restarted leader serves such reads only after enough followers hold its log.
     pub within: Option<Duration>,
@@ -127,8 +128,8 @@ pub struct Freshness {
 impl Freshness {
     /// No requirement: the node returns its local data.
     ///
-    /// The leader still waits until its own writes to the requested keys are acknowledged. Other keys, including data
-    /// from before it became leader, are readable without followers.
+    /// The leader still waits until its own writes to the requested keys are acknowledged. Other keys,
+    /// including data from before it became leader, are readable without followers.
     pub const ANY: Self = Self { after: None, within: None };
 
     /// Requires this log position, for read-your-writes or monotonic reads.
@@ -144,22 +145,24 @@ impl Freshness {
 
 /// How a node becomes the leader in a failover or switchover.
 ///
-/// [`Lossless`](Self::Lossless) protects writes acknowledged in the configured mode, not in a weaker one. On the
-/// current leader, it only confirms leadership with the peers.
+/// [`Lossless`](Self::Lossless) protects writes acknowledged in the configured mode, not in a weaker one. On
+/// the current leader, it only confirms leadership with the peers.
 #[doc(alias("failover", "switchover"))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Promotion {
-    /// Keeps acknowledged writes. The node fences [enough peers](Acknowledge::fenced) and catches up from the most
-    /// advanced one. If the old leader is among them, nothing is lost in any mode.
+    /// Keeps acknowledged writes. The node fences [enough peers](Acknowledge::fenced) and catches up from the
+    /// most advanced one. If the old leader is among them, nothing is lost in any mode.
     ///
-    /// A preliminary check, which can take half the timeout, changes nothing if the promotion cannot succeed. A node that
-    /// lags behind a working leader first catches up, which can take most of the timeout. The leader takes writes meanwhile.
+    /// A preliminary check, which can take half the timeout, changes nothing if the promotion cannot succeed.
+    /// A node that lags behind a working leader first catches up, which can take most of the timeout. The
+    /// leader takes writes meanwhile.
     Lossless,
-    /// Takes over immediately. Writes that the node lacks are lost, and nodes that hold them emit [`Event::Lost`].
+    /// Takes over immediately. Writes that the node lacks are lost, and nodes that hold them emit
+    /// [`Event::Lost`].
     ///
-    /// On a restored backup that has not caught up, it rebuilds the group as a new cluster instance. Only nodes with
-    /// empty storage or restored backups follow it; the others keep their data. A rebuild waits up to
-    /// one resend interval for its peers, and yields to a concurrent one with a higher epoch.
+    /// On a restored backup that has not caught up, it rebuilds the group as a new cluster instance. Only
+    /// nodes with empty storage or restored backups follow it; the others keep their data. A rebuild waits up
+    /// to one resend interval for its peers, and yields to a concurrent one with a higher epoch.
     Forced,
 }
 
@@ -176,16 +179,16 @@ pub enum Event {
     },
     /// This node became the leader, or renewed its epoch for its first write after a restart.
     Leads(Epoch),
-    /// A local log entry, possibly acknowledged, was lost in a failover and is rolled back. The event repeats if the
-    /// node crashes during the rollback.
+    /// A local log entry, possibly acknowledged, was lost in a failover and is rolled back. The event repeats
+    /// if the node crashes during the rollback.
     Lost {
         /// The entry's position.
         mark: Mark,
         /// The entry's changes.
         changes: Vec<Change>,
     },
-    /// A log entry is corrupt. It and all earlier entries are dropped, and followers that need them get a full state
-    /// transfer.
+    /// A log entry is corrupt. It and all earlier entries are dropped, and followers that need them get a
+    /// full state transfer.
     Damaged {
         /// The entry's index.
         index: u64,
@@ -201,8 +204,8 @@ pub enum Event {
         /// Its new store ID.
         store: StoreId,
     },
-    /// This node bootstrapped a second log in an existing group, and has stepped down. Restart it with empty storage
-    /// and [`Start::Join`](super::Start::Join).
+    /// This node bootstrapped a second log in an existing group, and has stepped down. Restart it with empty
+    /// storage and [`Start::Join`](super::Start::Join).
     Unfollowed {
         /// The peer that has the other log.
         by: NodeId,
@@ -214,8 +217,9 @@ pub enum Event {
         /// The cause.
         reason: &'static str,
     },
-    /// A record failed its checksum, here or at the source of a state transfer. The node requests a peer's copy until it gets
-    /// one. The event repeats after each failed attempt. If no peer has a copy, put or delete the key.
+    /// A record failed its checksum, here or at the source of a state transfer. The node requests a peer's
+    /// copy until it gets one. The event repeats after each failed attempt. If no peer has a copy, put or
+    /// delete the key.
     #[non_exhaustive]
     Corrupt {
         /// The record's key.
@@ -227,11 +231,12 @@ pub enum Event {
         /// The record's key.
         key: Bytes,
     },
-    /// The storage is a backup or an older copy. The node serves no reads and does not count until it has caught up.
+    /// The storage is a backup or an older copy. The node serves no reads and does not count until it has
+    /// caught up.
     Restored,
-    /// A leader was restored from an older copy and accepted writes while this node was unreachable. Both logs may
-    /// hold acknowledged writes, so this node keeps its data and does not follow. Restart the nodes of one branch with
-    /// empty storage.
+    /// A leader was restored from an older copy and accepted writes while this node was unreachable. Both
+    /// logs may hold acknowledged writes, so this node keeps its data and does not follow. Restart the nodes
+    /// of one branch with empty storage.
     #[non_exhaustive]
     Diverged {
         /// The peer with the other branch.
@@ -265,8 +270,8 @@ impl Recovered {
     ///
     /// # Errors
     ///
-    /// Fails if the storage cannot be read, belongs to another replication style or is an unfinished restore, or if its
-    /// metadata or log is corrupt.
+    /// Fails if the storage cannot be read, belongs to another replication style or is an unfinished restore,
+    /// or if its metadata or log is corrupt.
     pub fn read(storage: &dyn Storage) -> Result<Self, StorageError> {
         let quorate_storage::Recovered { store, states } = storage.recover()?;
         Tenant::SingleLeader.check(&states)?;
@@ -307,7 +312,8 @@ impl Recovered {
 
 /// The storage keyspace that holds the application's keys and values, unmodified.
 ///
-/// Their checksums are in another keyspace. A direct read is not verified, and a direct write is reported as corruption.
+/// Their checksums are in another keyspace. A direct read is not verified, and a direct write is reported as
+/// corruption.
 pub const RECORDS: KeyspaceId = KeyspaceId::new(0);
 /// The log segments, each under the big-endian index of its last entry.
 pub(crate) const LOG: KeyspaceId = KeyspaceId::new(1);

@@ -101,7 +101,8 @@ impl Log {
         }
     }
 
-    /// The last entry that this log has in common with one that ends at `base`, as far as the epochs of both are known.
+    /// The last entry that this log has in common with one that ends at `base`, as far as the epochs of both
+    /// are known.
     pub(crate) fn common(&self, base: &Base) -> Mark {
         let theirs = Self::new(base.clone());
         let mut mark = self.last();

@@ -7,8 +7,8 @@ use super::log::Base;
 /// A message of the single-leader protocol, encoded by [`wire`](super::wire).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
-    /// The log's ID, which is the initial leader's store ID, or zero if the sender has no log. Messages about another
-    /// log are rejected.
+    /// The log's ID, which is the initial leader's store ID, or zero if the sender has no log. Messages about
+    /// another log are rejected.
     pub history: StoreId,
     /// The sender's store ID.
     pub store: StoreId,
@@ -39,12 +39,14 @@ pub enum Body {
         call: u64,
         /// The sender's last entry.
         last: Mark,
-        /// The last entry that the sender may have acknowledged, even if since discarded; `None` with new storage.
+        /// The last entry that the sender may have acknowledged, even if since discarded; `None` with new
+        /// storage.
         witness: Option<Mark>,
         /// Whether the sender is its epoch's leader or has had a reply from it.
         is_led: bool,
     },
-    /// Requests the entries after `after`. It also acknowledges the sender's durable entries and fences older epochs.
+    /// Requests the entries after `after`. It also acknowledges the sender's durable entries and fences older
+    /// epochs.
     Pull {
         /// An ID that the reply repeats. A newer request supersedes the previous one.
         call: u64,
@@ -54,12 +56,14 @@ pub enum Body {
         durable: u64,
         /// Whether the sender holds all that it ever acknowledged. Only then does its acknowledgement count.
         is_full: bool,
-        /// The last entry that the sender may have acknowledged, even if since discarded; `None` with new storage.
+        /// The last entry that the sender may have acknowledged, even if since discarded; `None` with new
+        /// storage.
         witness: Option<Mark>,
-        /// Whether the reply may wait for a new entry. Otherwise the recipient reports its log position as soon as that
-        /// is confirmed.
+        /// Whether the reply may wait for a new entry. Otherwise the recipient reports its log position as
+        /// soon as that is confirmed.
         hold: bool,
-        /// The ID of the last answered request, which confirms the recipient's leadership at the time of that reply.
+        /// The ID of the last answered request, which confirms the recipient's leadership at the time of that
+        /// reply.
         heard: u64,
     },
     /// A batch of entries, possibly empty.
@@ -74,8 +78,8 @@ pub enum Body {
         last: u64,
         /// The log's byte offset at that entry.
         offset: u64,
-        /// Nanoseconds between the sender's last confirmed leadership and the request's arrival; zero if it was
-        /// confirmed after the arrival.
+        /// Nanoseconds between the sender's last confirmed leadership and the request's arrival; zero if it
+        /// was confirmed after the arrival.
         age: u64,
     },
     /// The requested position has diverged from this log or has been compacted.

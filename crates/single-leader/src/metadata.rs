@@ -51,7 +51,8 @@ pub(crate) struct EpochState {
     pub(crate) leader: Option<NodeId>,
     /// Whether this node has led in this epoch. If so, it resumes after a restart.
     pub(crate) has_led: bool,
-    /// Whether this store has once held all that its node had acknowledged. From then on it knows what it lacks.
+    /// Whether this store has once held all that its node had acknowledged. From then on it knows what it
+    /// lacks.
     pub(crate) is_trusted: bool,
     /// The last entry that this node can have acknowledged before it discarded entries.
     pub(crate) floor: Mark,

@@ -6,8 +6,8 @@ use quorate_core::Time;
 
 /// A clock reading, and how many inputs the node had received by then.
 ///
-/// A message that is sent at or after a request's moment was sent after that request arrived. Equal readings of a coarse
-/// or paused clock do not show that.
+/// A message that is sent at or after a request's moment was sent after that request arrived. Equal readings
+/// of a coarse or paused clock do not show that.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) struct Moment {
     pub(crate) time: Time,

@@ -37,8 +37,8 @@ use super::sync_state::SyncState;
 use super::transfer::Transfers;
 use super::writes::Writes;
 
-/// A leader or follower as a sans-IO state machine. Most applications use [`Replica`](super::Replica), which runs it on
-/// Tokio.
+/// A leader or follower as a sans-IO state machine. Most applications use [`Replica`](super::Replica), which
+/// runs it on Tokio.
 ///
 /// A driver follows the [`Core`] contract and executes each [`Output::Work`] request.
 #[derive(Clone, Debug)]

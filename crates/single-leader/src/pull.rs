@@ -27,13 +27,16 @@ pub(crate) struct Puller {
     call: u64,
     /// The ID of the last pull that was answered.
     heard: u64,
-    /// Replies up to this ID are ignored. Any later one is accepted: on a slow disk, each may arrive after a resend.
+    /// Replies up to this ID are ignored. Any later one is accepted: on a slow disk, each may arrive after a
+    /// resend.
     settled: u64,
     open: Option<OpenPull>,
     resync: Resync,
-    /// Indexes that the leader reported and this log has not reached, each with the time at which it was current.
+    /// Indexes that the leader reported and this log has not reached, each with the time at which it was
+    /// current.
     reports: VecDeque<(u64, Moment)>,
-    /// The ID and sending of the first pull after each waiting read, until the leader is confirmed after that pull.
+    /// The ID and sending of the first pull after each waiting read, until the leader is confirmed after that
+    /// pull.
     unconfirmed: VecDeque<(u64, Moment)>,
     /// This node holds all writes that were acknowledged before this time.
     fresh: Option<Moment>,

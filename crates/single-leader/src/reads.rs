@@ -239,8 +239,8 @@ impl Reads {
         let Some(query @ Query { stage: Stage::Waiting, .. }) = self.queries.get_mut(&id) else { return };
         let missing = query.after.filter(|mark| !cx.log.contains(*mark));
         let since = query.since.filter(|since| Some(*since) > fresh);
-        // No entry of an epoch can follow one of a later epoch. An entry of an earlier epoch at that index only means
-        // that this log will be rolled back.
+        // No entry of an epoch can follow one of a later epoch. An entry of an earlier epoch at that index
+        // only means that this log will be rolled back.
         if let Some(mark) = missing.filter(|mark| mark.epoch < cx.log.last().epoch) {
             return self.fail(cx, id, Error::Lost(mark));
         }

@@ -1,7 +1,8 @@
-//! Writes the application's records. Also moves complete staged records into place, and removes abandoned ones.
+//! Writes the application's records. Also moves complete staged records into place, and removes abandoned
+//! ones.
 //!
-//! That installation needs no peer and resumes after a crash. The node follows the log meanwhile, so that it does not
-//! fall behind again.
+//! That installation needs no peer and resumes after a crash. The node follows the log meanwhile, so that it
+//! does not fall behind again.
 
 use std::collections::BTreeSet;
 
@@ -56,7 +57,8 @@ impl Records {
         cx.out.extend(record_writes(key, record));
     }
 
-    /// Stores that the source of the current transfer could not read a key. Reads of it fail until it is repaired.
+    /// Stores that the source of the current transfer could not read a key. Reads of it fail until it is
+    /// repaired.
     pub(crate) fn write_corrupt(&mut self, cx: &mut Ctx, key: Bytes, unverified: Unverified) {
         if cx.is_staging {
             cx.out.write(unverified.staged_write(key.clone()));

@@ -1,9 +1,10 @@
 //! Replaces a corrupt record with a peer's copy, while the node keeps serving other keys.
 //!
-//! The copy is from some index at or after the detection. It is current once the local log has reached that index,
-//! unless an entry has changed the key since the detection. Such an entry repairs the record itself.
+//! The copy is from some index at or after the detection. It is current once the local log has reached that
+//! index, unless an entry has changed the key since the detection. Such an entry repairs the record itself.
 //!
-//! A corrupt key stays marked in [`CORRUPT`] until it is repaired. Periodic passes over the marks refill a bounded queue.
+//! A corrupt key stays marked in [`CORRUPT`] until it is repaired. Periodic passes over the marks refill a
+//! bounded queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -105,7 +106,8 @@ impl Repairs {
         self.report(cx, key);
     }
 
-    /// Reports a corrupt record that a follower has asked for. A client of that follower may be waiting for it.
+    /// Reports a corrupt record that a follower has asked for. A client of that follower may be waiting for
+    /// it.
     pub(crate) fn report_requested(&mut self, cx: &mut Ctx, key: Bytes) {
         self.requested = Some(key.clone());
         self.report(cx, key);

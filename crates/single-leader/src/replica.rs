@@ -28,10 +28,11 @@ pub const SINGLE_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0021);
 
 /// A running leader or follower, with a full copy of the data.
 ///
-/// Clones share the node, but each has its own [freshness](Self::fresh), [acknowledgement mode](Self::acknowledged) and
-/// [timeout](Self::within). The node runs on the current Tokio runtime. It stops and releases its storage on
-/// [`shutdown`](Self::shutdown) or when the last clone is dropped. The [crate page](crate) shows follower reads and
-/// promotion. [`Handle`] adds a readiness check and streams of the status and of events.
+/// Clones share the node, but each has its own [freshness](Self::fresh),
+/// [acknowledgement mode](Self::acknowledged) and [timeout](Self::within). The node runs on the current Tokio
+/// runtime. It stops and releases its storage on [`shutdown`](Self::shutdown) or when the last clone is
+/// dropped. The [crate page](crate) shows follower reads and promotion. [`Handle`] adds a readiness check and
+/// streams of the status and of events.
 ///
 /// ```
 /// # use quorate_single_leader::{Change, Config, Replica};
@@ -61,14 +62,15 @@ impl Replica {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future leaves no node running. A storage read already on a blocking thread finishes, then releases
-    /// the storage.
+    /// Dropping the future leaves no node running. A storage read already on a blocking thread finishes, then
+    /// releases the storage.
     ///
     /// # Errors
     ///
     /// Fails if the configuration is invalid or does not fit the transport, the protocol ID is in use, or the
-    /// system's random number generator fails. Also fails if the storage cannot be read, has a corrupt log or metadata,
-    /// is another node's or another named cluster's, or is an unfinished restore. Nothing is left running.
+    /// system's random number generator fails. Also fails if the storage cannot be read, has a corrupt log or
+    /// metadata, is another node's or another named cluster's, or is an unfinished restore. Nothing is left
+    /// running.
     pub async fn start(
         transport: Arc<dyn Transport>,
         storage: impl Storage,
@@ -79,8 +81,9 @@ impl Replica {
 
     /// Starts a node with a custom protocol ID and an event callback.
     ///
-    /// Distinct protocol IDs let groups share a transport. `observer` runs on the node's task and must not block. It
-    /// receives the writes lost in a failover. Errors and cancel safety are as for [`start`](Self::start).
+    /// Distinct protocol IDs let groups share a transport. `observer` runs on the node's task and must not
+    /// block. It receives the writes lost in a failover. Errors and cancel safety are as for
+    /// [`start`](Self::start).
     pub async fn start_observed(
         transport: Arc<dyn Transport>,
         protocol: ProtocolId,
@@ -118,8 +121,8 @@ impl Replica {
         Self { freshness, ..self.clone() }
     }
 
-    /// Returns a handle whose writes use this acknowledgement mode. If it is weaker than the configured mode, even
-    /// [`Promotion::Lossless`] can lose them.
+    /// Returns a handle whose writes use this acknowledgement mode. If it is weaker than the configured mode,
+    /// even [`Promotion::Lossless`] can lose them.
     #[must_use]
     pub fn acknowledged(&self, acknowledge: Acknowledge) -> Self {
         Self { acknowledge: Some(acknowledge), ..self.clone() }
@@ -169,14 +172,15 @@ impl Replica {
     /// # Errors
     ///
     /// [`Error::Stale`] if the required [freshness](Self::fresh) is not reached in time. See also
-    /// [`Error::Unacknowledged`], [`Error::Filling`], [`Error::Unfounded`], [`Error::Lost`] and [`Error::Corrupt`].
+    /// [`Error::Unacknowledged`], [`Error::Filling`], [`Error::Unfounded`], [`Error::Lost`] and
+    /// [`Error::Corrupt`].
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Bytes>, Error> {
         let (mut values, _) = self.read([key]).await?;
         Ok(values.pop().flatten())
     }
 
-    /// Reads several keys from one snapshot, and returns their values and its log position. Pass the position to
-    /// [`Freshness::after`] for monotonic reads.
+    /// Reads several keys from one snapshot, and returns their values and its log position. Pass the position
+    /// to [`Freshness::after`] for monotonic reads.
     ///
     /// Errors and cancel safety are as for [`get`](Self::get).
     pub async fn read(
@@ -198,9 +202,10 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// After [`Error::Unfenced`], [`Error::Missing`], [`Error::Mismatch`], [`Error::Behind`] or [`Error::Filling`], the
-    /// leader is unchanged. After [`Error::Outbid`], another promotion is taking over. After [`Error::Leaderless`], the group
-    /// temporarily has no leader. A lossless promotion is [`Error::Invalid`] while this node has [reserved its stop](Replicated::reserve_stop).
+    /// After [`Error::Unfenced`], [`Error::Missing`], [`Error::Mismatch`], [`Error::Behind`] or
+    /// [`Error::Filling`], the leader is unchanged. After [`Error::Outbid`], another promotion is taking
+    /// over. After [`Error::Leaderless`], the group temporarily has no leader. A lossless promotion is
+    /// [`Error::Invalid`] while this node has [reserved its stop](Replicated::reserve_stop).
     #[doc(alias = "failover")]
     pub async fn promote(&self, promotion: Promotion) -> Result<Epoch, Error> {
         if promotion == Promotion::Lossless && self.host.stop_checks.may_stop() {
@@ -215,15 +220,16 @@ impl Replica {
         }
     }
 
-    /// Writes a consistent backup of this node to a new file, while the node keeps running. Back up a node that has
-    /// [caught up](Status::is_full).
+    /// Writes a consistent backup of this node to a new file, while the node keeps running. Back up a node
+    /// that has [caught up](Status::is_full).
     ///
-    /// To use it, [`restore`](quorate_storage::backup::restore) it into empty storage and start the same node ID on that:
+    /// To use it, [`restore`](quorate_storage::backup::restore) it into empty storage and start the same node
+    /// ID on that:
     ///
-    /// - In a live group, the node catches up before it serves reads or counts. If it was the leader, it fetches the
-    ///   later writes from its followers and leads again.
-    /// - If the whole group is lost, call [`promote`](Self::promote) with [`Promotion::Forced`]. Start the other nodes
-    ///   with empty storage or their own backups.
+    /// - In a live group, the node catches up before it serves reads or counts. If it was the leader, it
+    ///   fetches the later writes from its followers and leads again.
+    /// - If the whole group is lost, call [`promote`](Self::promote) with [`Promotion::Forced`]. Start the
+    ///   other nodes with empty storage or their own backups.
     ///
     /// # Cancel safety
     ///
@@ -243,7 +249,8 @@ impl Replica {
         self.host.status()
     }
 
-    /// How many more followers can fail before writes or fresh reads do. The loss of the leader always needs a promotion.
+    /// How many more followers can fail before writes or fresh reads do. The loss of the leader always needs
+    /// a promotion.
     ///
     /// It starts at 0, and can be 12 s old. Before a stop, ask [`Replicated::safe_to_stop`].
     pub fn fault_tolerance(&self) -> usize {
@@ -293,16 +300,16 @@ impl Handle for Replica {
         self.host.events()
     }
 
-    /// Fails until the node has [caught up](Status::is_full). A follower also fails it if its data is staler than five
-    /// times the sum of [`Config::idle`] and [`Config::resend_after`]. The leader fails it if, for that long, it has
-    /// heard from fewer followers than a write needs, or they have not stored one.
-    /// Any node fails it while its storage has not responded for 5 s.
-    /// The result can be 100 ms old.
+    /// Fails until the node has [caught up](Status::is_full). A follower also fails it if its data is staler
+    /// than five times the sum of [`Config::idle`] and [`Config::resend_after`]. The leader fails it if, for
+    /// that long, it has heard from fewer followers than a write needs, or they have not stored one. Any node
+    /// fails it while its storage has not responded for 5 s. The result can be 100 ms old.
     ///
     /// So the loss of the leader makes all nodes unready. To keep serving stale reads then, check
     /// [`Status::is_full`] instead.
     ///
-    /// A corrupt key has no effect, because calls for other keys succeed. [`Event::Corrupt`] repeats until it is repaired.
+    /// A corrupt key has no effect, because calls for other keys succeed. [`Event::Corrupt`] repeats until it
+    /// is repaired.
     fn health(&self) -> Result<(), Unhealthy> {
         self.host.health()
     }
@@ -316,10 +323,11 @@ impl Handle for Replica {
     }
 }
 
-/// A follower may stop if the leader and enough other followers remain for writes and fresh reads. The leader may not, because
-/// there is no automatic failover: [`promote`](Replica::promote) another node first.
+/// A follower may stop if the leader and enough other followers remain for writes and fresh reads. The leader
+/// may not, because there is no automatic failover: [`promote`](Replica::promote) another node first.
 ///
-/// A check costs each peer a sync. A refusal takes up to 4 s plus twice the sum of [`Config::idle`] and [`Config::resend_after`].
+/// A check costs each peer a sync. A refusal takes up to 4 s plus twice the sum of [`Config::idle`] and
+/// [`Config::resend_after`].
 impl Replicated for Replica {
     async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
         self.host.stop_checks.reserve_stop(self, time).await

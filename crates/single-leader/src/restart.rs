@@ -1,9 +1,9 @@
 //! The probation after a restart.
 //!
-//! An older copy of the storage looks like a restart, so only the peers can tell the two apart. A restarted node is on
-//! probation, and does not vouch for its acknowledgements, until it has caught up or the peers have had time to object.
-//! A restarted leader also writes in a new epoch of the same [lineage](super::Epoch::is_related), so that no log
-//! position is ever used twice.
+//! An older copy of the storage looks like a restart, so only the peers can tell the two apart. A restarted
+//! node is on probation, and does not vouch for its acknowledgements, until it has caught up or the peers
+//! have had time to object. A restarted leader also writes in a new epoch of the same
+//! [lineage](super::Epoch::is_related), so that no log position is ever used twice.
 
 use quorate_core::Time;
 
@@ -98,7 +98,8 @@ impl Restart {
         self.counts(cx) && cx.migration.is_none() && is_current
     }
 
-    /// Whether a leader that was confirmed at `confirmed` holds all that this node's earlier storage acknowledged.
+    /// Whether a leader that was confirmed at `confirmed` holds all that this node's earlier storage
+    /// acknowledged.
     ///
     /// In the first epoch of a new group, the other members need not confirm the leader.
     pub(crate) fn trusts_leader(&self, cx: &Ctx, confirmed: Option<Time>) -> bool {
@@ -111,7 +112,8 @@ impl Restart {
         cx.is_unverified = false;
     }
 
-    /// The leader has sent entries of a log that ends at `last`. The probation lasts while this node catches up.
+    /// The leader has sent entries of a log that ends at `last`. The probation lasts while this node catches
+    /// up.
     pub(crate) fn extend_probation(&mut self, cx: &Ctx, last: u64) {
         if cx.role == Role::Follower && self.probation.is_some() {
             self.probation = Some(cx.now + cx.config.election_timeout());
@@ -121,7 +123,8 @@ impl Restart {
         }
     }
 
-    /// Sends the handshakes, and ends the probation when it can. `overrides` are the modes of the held writes.
+    /// Sends the handshakes, and ends the probation when it can. `overrides` are the modes of the held
+    /// writes.
     pub(crate) fn advance(
         &mut self,
         cx: &mut Ctx,

@@ -1,11 +1,12 @@
 //! Rollback and state transfer, for a node that cannot catch up from the log alone.
 //!
-//! Log replication continues during the transfer. Fetched records reflect some index up to `through`. Entries hold
-//! absolute values, so the records are correct once the log reaches `through`. A reply must not overwrite keys that
-//! entries changed after the request was sent.
+//! Log replication continues during the transfer. Fetched records reflect some index up to `through`. Entries
+//! hold absolute values, so the records are correct once the log reaches `through`. A reply must not
+//! overwrite keys that entries changed after the request was sent.
 //!
-//! For a key that is corrupt at the source, the node keeps its own record, which may be the last intact copy. It
-//! serves that record only if it came from the log during the transfer, or the source has only a damaged checksum of it.
+//! For a key that is corrupt at the source, the node keeps its own record, which may be the last intact copy.
+//! It serves that record only if it came from the log during the transfer, or the source has only a damaged
+//! checksum of it.
 //!
 //! A node with usable data [stages](staging) the records. Only one without any writes them in place.
 
@@ -140,7 +141,8 @@ impl Resync {
         self.publish(cx);
     }
 
-    /// Once the staged records are complete, starts the rollback that reports the lost entries. Returns whether it did.
+    /// Once the staged records are complete, starts the rollback that reports the lost entries. Returns
+    /// whether it did.
     pub(crate) fn begin_switch(&mut self, cx: &mut Ctx) -> bool {
         let complete =
             self.staging.as_ref().filter(|staging| staging.is_complete() && self.rollback.is_none());
@@ -296,7 +298,8 @@ impl Resync {
         self.continue_page(cx, records, page, done + 1);
     }
 
-    /// Reads the copies of the page's next corrupt key. After the last one, writes its records and moves past it.
+    /// Reads the copies of the page's next corrupt key. After the last one, writes its records and moves past
+    /// it.
     fn continue_page(&mut self, cx: &mut Ctx, records: &mut Records, page: Fetched, done: usize) {
         if let (Some(fetch), Some((key, _))) = (&mut self.fetch, page.corrupt.get(done)) {
             let keys = [STAGED, RECORDS, CHECKSUMS].map(|keyspace| Key::new(keyspace, key.clone()));

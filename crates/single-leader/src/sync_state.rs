@@ -11,25 +11,26 @@ use super::io::{CHECKSUMS, RECORDS, STAGED};
 use super::message::Wanted;
 use super::transfer::FETCH_KEYS_MAX;
 
-/// How far a node is from being caught up. Only one that has caught up serves reads and counts for acknowledgements and
-/// promotions.
+/// How far a node is from being caught up. Only one that has caught up serves reads and counts for
+/// acknowledgements and promotions.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum SyncState {
     /// The records match the log, and include all that the node has ever acknowledged.
     CaughtUp,
-    /// The records match the log, but earlier storage may have acknowledged more: up to `through`, once known.
+    /// The records match the log, but earlier storage may have acknowledged more: up to `through`, once
+    /// known.
     New { through: Option<u64> },
     /// The data is unusable and is being erased.
     Clearing,
     /// A state transfer has reached `cursor`. The records reflect indexes up to `through`.
     Transferring { cursor: Bytes, through: u64 },
-    /// Lost entries changed these keys. Those from `next` on are still to be fetched. The fetched ones are correct once
-    /// the log reaches `through`.
+    /// Lost entries changed these keys. Those from `next` on are still to be fetched. The fetched ones are
+    /// correct once the log reaches `through`.
     Refetching { keys: BTreeSet<Bytes>, next: Option<Bytes>, through: u64 },
     /// All records are here, and are correct once the log reaches `through`.
     Replaying { through: u64 },
-    /// The staged records are complete and match the log. This keyspace is being emptied: first the old records and
-    /// their checksums, if all are replaced, then the staged ones, which move into place.
+    /// The staged records are complete and match the log. This keyspace is being emptied: first the old
+    /// records and their checksums, if all are replaced, then the staged ones, which move into place.
     Installing { keyspace: KeyspaceId },
 }
 

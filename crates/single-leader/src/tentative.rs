@@ -20,8 +20,8 @@ pub(crate) struct Need {
 pub(crate) struct Visibility {
     /// The position of the snapshot.
     pub(crate) at: Mark,
-    /// The last entry that affects these keys or is acknowledged. A later read from there waits for nothing that can be
-    /// lost.
+    /// The last entry that affects these keys or is acknowledged. A later read from there waits for nothing
+    /// that can be lost.
     pub(crate) safe: Mark,
     /// The acknowledgement that the read must wait for.
     pub(crate) need: Option<Need>,

@@ -1,7 +1,7 @@
 //! Serves verified records for state transfer and repair.
 //!
-//! A page is resent only when it is known to be lost. A repeated request gets a small [`Payload::Probe`] on the page's
-//! lane, and a request that follows the answer to that shows the loss.
+//! A page is resent only when it is known to be lost. A repeated request gets a small [`Payload::Probe`] on
+//! the page's lane, and a request that follows the answer to that shows the loss.
 //!
 //! A page with a corrupt record waits for as long as repairs succeed. It then names the key as corrupt.
 

@@ -1,11 +1,11 @@
 //! For custom drivers: the wire format of the single-leader protocol. Version 1 is stable.
 //!
-//! Integers are little-endian. The header holds the version (1 byte), message kind (1), log ID (16), the sender's store
-//! ID (16) and process incarnation (8), and the epoch's number (8) and store ID (16). The kind's fields follow,
-//! including the payload lengths. Payloads come last, so they need no copying.
+//! Integers are little-endian. The header holds the version (1 byte), message kind (1), log ID (16), the
+//! sender's store ID (16) and process incarnation (8), and the epoch's number (8) and store ID (16). The
+//! kind's fields follow, including the payload lengths. Payloads come last, so they need no copying.
 //!
-//! Decoding rejects truncated input, trailing bytes and invalid fields. Lengths are checked against the input before
-//! allocating.
+//! Decoding rejects truncated input, trailing bytes and invalid fields. Lengths are checked against the input
+//! before allocating.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, NodeId, StoreId};

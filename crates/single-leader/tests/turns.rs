@@ -247,7 +247,8 @@ fn a_late_message_from_a_lost_disk_does_not_lock_out_its_replacement() {
     assert!(is_answered(bench.give(message(2, 20, 1, pull(2, Mark::ZERO, None, 1)))));
 }
 
-/// Writes need two of three followers. The lost disk may have confirmed a later leader, which needs only one more.
+/// Writes need two of three followers. The lost disk may have confirmed a later leader, which needs only one
+/// more.
 #[test]
 fn a_new_disk_counts_once_all_others_have_confirmed_the_leader() {
     let config = Config::new(1, 1..=4).founded_by(1).acknowledge(Acknowledge::SemiSynchronous(2));

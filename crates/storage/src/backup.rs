@@ -1,8 +1,8 @@
 //! Online backup and restore of one node's storage, for all three replication styles.
 //!
-//! A backup copies the storage page by page, together with the writes made meanwhile. Replaying both in order gives the
-//! storage as it was when the last page was copied. The hints of a separate log follow, in the form that they have in
-//! the storage.
+//! A backup copies the storage page by page, together with the writes made meanwhile. Replaying both in order
+//! gives the storage as it was when the last page was copied. The hints of a separate log follow, in the form
+//! that they have in the storage.
 
 mod file;
 mod info;
@@ -72,18 +72,20 @@ quorate_core::impl_has_outcome!(BackupError);
 
 /// Restores a backup file into empty storage, for the node that made the backup. Blocks on I/O.
 ///
-/// A backup of a [whole leaderless store](BackupInfo::is_whole_store) is for any one node, which starts as the only member.
+/// A backup of a [whole leaderless store](BackupInfo::is_whole_store) is for any one node, which starts as
+/// the only member.
 ///
-/// The file comes from `backup` on a `Store`, `Replica` or `Site`.
-/// Those methods describe how the restored node rejoins. Use
-/// [`BackupInfo::read`] to check first which cluster, node and time the file is from, and whether it is complete.
+/// The file comes from `backup` on a `Store`, `Replica` or `Site`. Those methods describe how the restored
+/// node rejoins. Use [`BackupInfo::read`] to check first which cluster, node and time the file is from, and
+/// whether it is complete.
 ///
-/// Under another [`ClusterId`](quorate_core::ClusterId) than the backup's, the restored nodes form a separate cluster.
+/// Under another [`ClusterId`](quorate_core::ClusterId) than the backup's, the restored nodes form a separate
+/// cluster.
 ///
 /// # Errors
 ///
-/// Fails without changing the storage if it is not empty, or if the file is corrupt or truncated. No node starts on
-/// the storage of an interrupted restore.
+/// Fails without changing the storage if it is not empty, or if the file is corrupt or truncated. No node
+/// starts on the storage of an interrupted restore.
 pub fn restore(path: impl AsRef<Path>, storage: &mut dyn Storage) -> Result<(), BackupError> {
     let failed = BackupError::file(path.as_ref());
     if !storage.recover()?.states.is_empty() {

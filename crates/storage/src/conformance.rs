@@ -1,8 +1,8 @@
 //! Conformance tests for [`Storage`] implementations and [`MergeFn`] functions.
 //!
-//! To test a storage, implement [`Subject`] and call [`storage`]. It checks the trait's contract with fixed cases and
-//! with random crash sequences compared against a model. A failure panics with the rule number and, for a random
-//! sequence, the seed. To test a merge function, call [`merge`].
+//! To test a storage, implement [`Subject`] and call [`storage`]. It checks the trait's contract with fixed
+//! cases and with random crash sequences compared against a model. A failure panics with the rule number and,
+//! for a random sequence, the seed. To test a merge function, call [`merge`].
 //!
 //! ```
 //! use quorate_storage::StoreId;
@@ -49,16 +49,18 @@ pub trait Subject {
 
     /// Simulates a power failure, which may lose unsynced writes. The storage has already been dropped.
     ///
-    /// Do nothing if the device keeps unsynced writes. For volatile storage, override [`survives`](Subject::survives).
+    /// Do nothing if the device keeps unsynced writes. For volatile storage, override
+    /// [`survives`](Subject::survives).
     fn crash(&mut self);
 
-    /// Whether data survives a crash. Return `false` for volatile storage to skip the crash checks of rules 2, 3 and 5.
+    /// Whether data survives a crash. Return `false` for volatile storage to skip the crash checks of rules
+    /// 2, 3 and 5.
     fn survives(&self) -> bool {
         true
     }
 
-    /// Starts fault injection: later storage calls may fail, after which the test crashes the storage. Does nothing by
-    /// default.
+    /// Starts fault injection: later storage calls may fail, after which the test crashes the storage. Does
+    /// nothing by default.
     fn arm(&mut self, seed: u64) {
         let _ = seed;
     }
@@ -76,7 +78,8 @@ pub fn storage<S: Subject>(mut fresh: impl FnMut(u64) -> S) {
     lives(0..LIVES, fresh);
 }
 
-/// Checks that a merge function is commutative, associative and idempotent, which replicas need in order to converge.
+/// Checks that a merge function is commutative, associative and idempotent, which replicas need in order to
+/// converge.
 ///
 /// It tests triples of the given values and their pairwise merges, so about ten varied values are enough.
 ///

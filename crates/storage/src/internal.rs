@@ -32,5 +32,6 @@ pub mod file {
     pub use crate::storage::file::{private, sync_name};
 }
 
-/// The `tracing` target of all replication styles, so that one log filter serves whichever crate a program uses.
+/// The `tracing` target of all replication styles, so that one log filter serves whichever crate a program
+/// uses.
 pub const LOG_TARGET: &str = "quorate_replication";

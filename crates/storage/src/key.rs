@@ -5,7 +5,8 @@ use quorate_core::text::pad;
 
 /// Identifies a keyspace: a namespace of keys that share one consistency mode.
 ///
-/// The mode cannot change after first use. Records carry it, and replicas reject requests that use another mode.
+/// The mode cannot change after first use. Records carry it, and replicas reject requests that use another
+/// mode.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(transparent))]
 pub struct KeyspaceId(u32);
@@ -18,8 +19,9 @@ impl KeyspaceId {
 
     /// Derives an ID from a name, in which case matters. `"carts".into()` does the same.
     ///
-    /// The ID is a 31-bit hash between 2<sup>31</sup> and `0xfeff_ffff`, so it differs from all smaller numbers. Two names
-    /// with one hash would be one keyspace; among 100 names, that has a chance of one in 400,000.
+    /// The ID is a 31-bit hash between 2<sup>31</sup> and `0xfeff_ffff`, so it differs from all smaller
+    /// numbers. Two names with one hash would be one keyspace; among 100 names, that has a chance of one in
+    /// 400,000.
     ///
     /// ```
     /// use quorate_storage::KeyspaceId;
@@ -45,7 +47,8 @@ impl KeyspaceId {
     }
 }
 
-/// As [`KeyspaceId::from_name`]. The process also remembers up to 256 such names, which errors show in place of the number.
+/// As [`KeyspaceId::from_name`]. The process also remembers up to 256 such names, which errors show in place
+/// of the number.
 impl From<&str> for KeyspaceId {
     fn from(name: &str) -> Self {
         let keyspace = Self::from_name(name);

@@ -1,9 +1,11 @@
-//! Set reconciliation: finds the keys in which two replicas differ, with traffic proportional to the differences.
+//! Set reconciliation: finds the keys in which two replicas differ, with traffic proportional to the
+//! differences.
 //!
-//! Each side maintains a [`Summary`]. Equal summaries cost one message each way. Otherwise a probe estimates the number
-//! of differences, and the responder sends enough 12-byte coded symbols to decode them, initially about 1.5 per
-//! difference (Yang, Gilad and Alizadeh, "Practical Rateless Set Reconciliation", SIGCOMM 2024, arXiv 2402.02668). If
-//! listing items is cheaper, the sides compare fingerprints of 64 hash ranges and list those that differ.
+//! Each side maintains a [`Summary`]. Equal summaries cost one message each way. Otherwise a probe estimates
+//! the number of differences, and the responder sends enough 12-byte coded symbols to decode them, initially
+//! about 1.5 per difference (Yang, Gilad and Alizadeh, "Practical Rateless Set Reconciliation", SIGCOMM 2024,
+//! arXiv 2402.02668). If listing items is cheaper, the sides compare fingerprints of 64 hash ranges and list
+//! those that differ.
 //!
 //! ```
 //! use quorate_storage::reconcile::{Found, Initiator, Responder, Secret, Step, Steps, Summary};
@@ -47,12 +49,12 @@
 //!
 //! # Costs
 //!
-//! A summary takes 16 bytes per coded symbol (32,768 by default; see [`Summary::with_symbols`]). Each item adds a
-//! [`BTreeMap`](std::collections::BTreeMap) entry of 8 bytes plus its key handle. An insert or removal updates about 20
-//! coded symbols.
+//! A summary takes 16 bytes per coded symbol (32,768 by default; see [`Summary::with_symbols`]). Each item
+//! adds a [`BTreeMap`](std::collections::BTreeMap) entry of 8 bytes plus its key handle. An insert or removal
+//! updates about 20 coded symbols.
 //!
-//! Sessions share the symbols copy-on-write. A session that needs more symbols temporarily takes up to 11 bytes per
-//! item, and at most 32 MiB. A [`Steps`] budget bounds the work of each call.
+//! Sessions share the symbols copy-on-write. A session that needs more symbols temporarily takes up to 11
+//! bytes per item, and at most 32 MiB. A [`Steps`] budget bounds the work of each call.
 
 mod cells;
 mod error;
@@ -74,8 +76,8 @@ pub use responder::Responder;
 pub use steps::Steps;
 pub use summary::Summary;
 
-/// The most coded symbols to request from a peer with `items` items. A symbol takes 12 bytes and a listed item 8, so
-/// beyond this limit a list is shorter.
+/// The most coded symbols to request from a peer with `items` items. A symbol takes 12 bytes and a listed
+/// item 8, so beyond this limit a list is shorter.
 fn coded_most(items: u64) -> u64 {
     (items.saturating_mul(8).saturating_add(LISTED_LEAST) / 12).min(CODED_MAX)
 }

@@ -33,7 +33,8 @@ pub use tenant::Tenant;
 /// 4. [`scan`](Self::scan) returns keys in byte order and skips none that existed throughout the scan.
 /// 5. The [`StoreId`] is generated randomly at creation and survives restarts. Wiped storage
 ///    gets a new one.
-/// 6. A failed `write` changes nothing or reports an unknown outcome. After a failed `sync`, later calls fail.
+/// 6. A failed `write` changes nothing or reports an unknown outcome. After a failed `sync`, later calls
+///    fail.
 pub trait Storage: Send + 'static {
     /// Returns the store ID and all metadata entries. Acknowledgements and versions are bound to the ID.
     ///
@@ -43,8 +44,8 @@ pub trait Storage: Send + 'static {
     /// Returns the record of a key, if any.
     fn get(&self, key: &Key) -> Result<Option<Bytes>, StorageError>;
 
-    /// Returns records in key order, starting at `from` inclusive, up to `bytes_max` bytes. The first record is
-    /// returned even if it is larger.
+    /// Returns records in key order, starting at `from` inclusive, up to `bytes_max` bytes. The first record
+    /// is returned even if it is larger.
     fn scan(&self, keyspace: KeyspaceId, from: &[u8], bytes_max: usize) -> Result<Scanned, StorageError>;
 
     /// Applies a batch atomically. It is durable after the next [`sync`](Self::sync).
@@ -53,14 +54,15 @@ pub trait Storage: Send + 'static {
     /// Makes all earlier writes durable.
     fn sync(&mut self) -> Result<(), StorageError>;
 
-    /// Whether calls may block on I/O, so that the driver must run them off the async threads. Default: `true`.
+    /// Whether calls may block on I/O, so that the driver must run them off the async threads. Default:
+    /// `true`.
     fn blocks(&self) -> bool {
         true
     }
 
-    /// Checks that the storage is still usable, for example that its file was not deleted. A node calls it every two
-    /// seconds, and stops on an error. It may also do a bounded step of maintenance. The default does nothing. A
-    /// wrapper should forward it.
+    /// Checks that the storage is still usable, for example that its file was not deleted. A node calls it
+    /// every two seconds, and stops on an error. It may also do a bounded step of maintenance. The default
+    /// does nothing. A wrapper should forward it.
     fn check_health(&self) -> Result<(), StorageError> {
         Ok(())
     }
@@ -132,7 +134,8 @@ pub enum StorageError {
         /// The check that failed.
         reason: String,
     },
-    /// The storage belongs to another replication style, whose data would be destroyed. Give each node its own storage.
+    /// The storage belongs to another replication style, whose data would be destroyed. Give each node its
+    /// own storage.
     #[error("the storage holds the data of {0} and was not changed; give each node its own storage")]
     Taken(Tenant),
     /// The storage failed.

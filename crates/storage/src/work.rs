@@ -6,8 +6,8 @@ use crate::io::WriteId;
 use crate::{Key, KeyspaceId};
 use crate::{Scanned, Storage, StorageError, Write};
 
-/// A [`Storage`] request from a single-leader or multi-leader node. Execute requests in order; reads must see earlier
-/// writes.
+/// A [`Storage`] request from a single-leader or multi-leader node. Execute requests in order; reads must see
+/// earlier writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Work {
     /// Write the batch, sync, then report [`Finished::Persisted`]. Stop the node on failure.
@@ -65,7 +65,8 @@ pub enum Finished {
 pub struct ReadId(pub u64);
 
 impl Work {
-    /// Executes the request without syncing. For [`Work::Persist`], call [`Storage::sync`] before reporting the result.
+    /// Executes the request without syncing. For [`Work::Persist`], call [`Storage::sync`] before reporting
+    /// the result.
     ///
     /// # Errors
     ///

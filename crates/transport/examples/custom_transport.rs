@@ -1,5 +1,5 @@
-//! A complete transport over an in-process message broker, checked by the conformance kit.
-//! It implements the trait directly, with `Registry` and `Letter`. Between processes, use the `channel` module.
+//! A complete transport over an in-process message broker, checked by the conformance kit. It implements the
+//! trait directly, with `Registry` and `Letter`. Between processes, use the `channel` module.
 //!
 //! `cargo run -p quorate-transport --example custom_transport --features conformance`
 

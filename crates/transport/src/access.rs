@@ -6,7 +6,8 @@ use crate::{Status, StatusCode};
 
 /// What the credential of a message's sender allows. Each level includes those before it.
 ///
-/// The first three are for clients, which reach only the handlers that [accept them](crate::Handler::accepts_clients).
+/// The first three are for clients, which reach only the handlers that
+/// [accept them](crate::Handler::accepts_clients).
 ///
 /// ```
 /// use quorate_transport::Access;
@@ -25,7 +26,8 @@ pub enum Access {
     Write,
     /// A client that also changes members and limits, and takes backups.
     Administer,
-    /// A node of the cluster, which reaches all protocols. Each sender has this level unless its transport restricts it.
+    /// A node of the cluster, which reaches all protocols. Each sender has this level unless its transport
+    /// restricts it.
     Member,
 }
 

@@ -9,8 +9,8 @@ use crate::Refusal;
 
 type Cause = Box<dyn StdError + Send + Sync>;
 
-/// An error from [`set_peer_address`](crate::Transport::set_peer_address) or [`dial`](crate::Transport::dial). The
-/// addresses that the transport already had are unchanged.
+/// An error from [`set_peer_address`](crate::Transport::set_peer_address) or
+/// [`dial`](crate::Transport::dial). The addresses that the transport already had are unchanged.
 ///
 /// ```
 /// use quorate_transport::error::AddressError;

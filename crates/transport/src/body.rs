@@ -6,9 +6,10 @@ use bytes::{Bytes, BytesMut};
 
 /// A zero-copy message body made of one or more [`Bytes`] chunks.
 ///
-/// Encode a small header and append payloads that you already hold. A network transport can use vectored writes, so one
-/// payload goes to many peers without a copy. Cloning increments one reference count per chunk, and a single-chunk body
-/// allocates nothing of its own. The receiver gets contiguous bytes in [`Incoming::body`](crate::Incoming::body).
+/// Encode a small header and append payloads that you already hold. A network transport can use vectored
+/// writes, so one payload goes to many peers without a copy. Cloning increments one reference count per
+/// chunk, and a single-chunk body allocates nothing of its own. The receiver gets contiguous bytes in
+/// [`Incoming::body`](crate::Incoming::body).
 ///
 /// ```
 /// use bytes::Bytes;

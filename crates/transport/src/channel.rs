@@ -1,7 +1,8 @@
 //! A [`Transport`] over any message channel between processes, such as a broker or a message bus.
 //!
-//! Implement [`Publisher`] and [`Receiver`], which move opaque frames. [`ChannelTransport`] adds call IDs, deadlines,
-//! cancellation, batching, fragmentation, lane priority, bounded queues, flow control and failure detection.
+//! Implement [`Publisher`] and [`Receiver`], which move opaque frames. [`ChannelTransport`] adds call IDs,
+//! deadlines, cancellation, batching, fragmentation, lane priority, bounded queues, flow control and failure
+//! detection.
 //!
 //! ```
 //! use std::{collections::BTreeMap, error::Error};
@@ -49,9 +50,9 @@
 //!
 //! # What the channel must do
 //!
-//! - Deliver frames unchanged, and normally in order per sender and receiver. Duplicates are ignored. A lost or
-//!   overtaken frame counts as a lost connection: calls in flight fail, and the nodes reconnect. Nothing is resent, so a
-//!   channel that often loses frames, such as UDP, is a poor fit.
+//! - Deliver frames unchanged, and normally in order per sender and receiver. Duplicates are ignored. A lost
+//!   or overtaken frame counts as a lost connection: calls in flight fail, and the nodes reconnect. Nothing
+//!   is resent, so a channel that often loses frames, such as UDP, is a poor fit.
 //! - Keep untrusted parties out. A frame names its sender, and is neither authenticated nor encrypted.
 //!
 //! # Addresses
@@ -63,37 +64,41 @@
 //! | address | [`Publisher`] | [`ChannelTransport::start_at`] | any text, such as a topic or a URL | all uses, including `Cluster` |
 //! | node ID | [`Sender`] | [`ChannelTransport::start`] | `channel:7` for node 7 | node IDs that are known in advance |
 //!
-//! [`dial`](Transport::dial) and seeds take those addresses. A channel that routes by node ID ignores the address in
-//! [`set_peer_address`](Transport::set_peer_address), and adds the peer. A node of the same cluster that connects without
-//! being listed is a peer for as long as it answers.
+//! [`dial`](Transport::dial) and seeds take those addresses. A channel that routes by node ID ignores the
+//! address in [`set_peer_address`](Transport::set_peer_address), and adds the peer. A node of the same
+//! cluster that connects without being listed is a peer for as long as it answers.
 //!
 //! # Clients
 //!
-//! Each sender is a member, unless [`Receiver::access`] gives its frames a lower level. Such a sender is a client:
+//! Each sender is a member, unless [`Receiver::access`] gives its frames a lower level. Such a sender is a
+//! client:
 //!
 //! - A client reaches only the handlers that [accept clients](Handler::accepts_clients), which see its level.
-//! - A client gets the responses to its calls. It cannot be sent messages or requests, and causes no [`PeerEvents`].
-//! - A client needs a node ID of its own, and must not be listed as a peer. If two senders claim one ID, the frames with
-//!   the lower level are dropped. Two clients of the same level can pose as each other.
+//! - A client gets the responses to its calls. It cannot be sent messages or requests, and causes no
+//!   [`PeerEvents`].
+//! - A client needs a node ID of its own, and must not be listed as a peer. If two senders claim one ID, the
+//!   frames with the lower level are dropped. Two clients of the same level can pose as each other.
 //!
 //! The channel must also keep clients from reading the members' frames.
 //!
 //! # Failures
 //!
-//! A failed send or a lost frame ends the connection to that peer, and fails the calls on it. The node starts a new
-//! handshake at once, and new messages wait for it. If a send of that handshake fails too, messages are refused until there is
-//! a connection. The node repeats the handshake after 4 ms, and doubles that pause up to a sixth of [`Config::loss_timeout`].
+//! A failed send or a lost frame ends the connection to that peer, and fails the calls on it. The node starts
+//! a new handshake at once, and new messages wait for it. If a send of that handshake fails too, messages are
+//! refused until there is a connection. The node repeats the handshake after 4 ms, and doubles that pause up
+//! to a sixth of [`Config::loss_timeout`].
 //!
 //! # Cost
 //!
-//! Messages that are queued while a frame is being sent share the next frame, so a slow send limits the bytes per second
-//! and not the messages. Urgent lanes fill a frame first, but each waiting lane goes first in at least one frame of five.
-//! A peer that runs release 0.1.3 gets one message per frame. So does a peer behind a [`Sender`], until a
-//! [probe](Sender#frame-size) has shown that the channel carries full frames.
+//! Messages that are queued while a frame is being sent share the next frame, so a slow send limits the bytes
+//! per second and not the messages. Urgent lanes fill a frame first, but each waiting lane goes first in at
+//! least one frame of five. A peer that runs release 0.1.3 gets one message per frame. So does a peer behind
+//! a [`Sender`], until a [probe](Sender#frame-size) has shown that the channel carries full frames.
 //!
-//! A frame has a header of 78 bytes, and up to 34 more for each message. A return address adds its length plus 3 bytes.
-//! The payload is copied once, or twice with a return address. A fragmented body is copied again on arrival. Each node pings
-//! each peer six times per [`Config::loss_timeout`], and stops sending to it while 1 MiB is unacknowledged.
+//! A frame has a header of 78 bytes, and up to 34 more for each message. A return address adds its length
+//! plus 3 bytes. The payload is copied once, or twice with a return address. A fragmented body is copied
+//! again on arrival. Each node pings each peer six times per [`Config::loss_timeout`], and stops sending to
+//! it while 1 MiB is unacknowledged.
 
 mod config;
 mod connection;
@@ -139,16 +144,18 @@ pub struct ChannelTransport {
 }
 
 impl ChannelTransport {
-    /// Starts the transport on a channel that routes by address. `receiver` gets the frames that are published to `address`.
+    /// Starts the transport on a channel that routes by address. `receiver` gets the frames that are
+    /// published to `address`.
     ///
-    /// The address is this node's [`advertised_address`](Transport::advertised_address). No other running process may have
-    /// it, but a node with a new ID may take it over. Add peers with [`dial`](Transport::dial) or
-    /// [`set_peer_address`](Transport::set_peer_address), as a seed does.
+    /// The address is this node's [`advertised_address`](Transport::advertised_address). No other running
+    /// process may have it, but a node with a new ID may take it over. Add peers with
+    /// [`dial`](Transport::dial) or [`set_peer_address`](Transport::set_peer_address), as a seed does.
     ///
     /// # Errors
     ///
-    /// As for [`start`](Self::start). Also [`StartError::Config`] if [`Config::peers`](field@Config::peers) is not empty, if
-    /// [`Config::frame_bytes_max`] is below 1,024, or unless the address has 1 to 255 bytes and no control characters.
+    /// As for [`start`](Self::start). Also [`StartError::Config`] if [`Config::peers`](field@Config::peers)
+    /// is not empty, if [`Config::frame_bytes_max`] is below 1,024, or unless the address has 1 to 255 bytes
+    /// and no control characters.
     ///
     /// # Panics
     ///
@@ -164,8 +171,8 @@ impl ChannelTransport {
         Self::start_on(Route::ByAddress(mailbox), config, receiver)
     }
 
-    /// Starts the transport on a channel that routes by node ID. Messages wait in their queues while the first connection
-    /// to a peer is made.
+    /// Starts the transport on a channel that routes by node ID. Messages wait in their queues while the
+    /// first connection to a peer is made.
     ///
     /// # Errors
     ///

@@ -28,28 +28,29 @@ pub use quorate_core::Schema;
 
 /// Serializes serde values to and from message bodies.
 ///
-/// A codec is canonical (one encoding per value), limits the encoded size and rejects trailing bytes. Declare byte
-/// strings as [`Bytes`] or with `serde_bytes`: a plain `Vec<u8>` is decoded byte by byte, which is much slower.
+/// A codec is canonical (one encoding per value), limits the encoded size and rejects trailing bytes. Declare
+/// byte strings as [`Bytes`] or with `serde_bytes`: a plain `Vec<u8>` is decoded byte by byte, which is much
+/// slower.
 ///
 /// # Untrusted input
 ///
 /// The built-in codecs, `Bincode` and `Postcard`, apply these limits:
 ///
-/// - Non-empty collections of zero-sized values, such as `Vec<()>`, are rejected. Their declared length would cost CPU
-///   time without consuming input.
+/// - Non-empty collections of zero-sized values, such as `Vec<()>`, are rejected. Their declared length would
+///   cost CPU time without consuming input.
 /// - A declared length reserves at most as many elements as the input has bytes.
 /// - Nesting is limited to 128 levels.
 ///
-/// Maps are an exception to canonical encoding: unordered and duplicate keys are accepted. A type that forbids them
-/// must check for them.
+/// Maps are an exception to canonical encoding: unordered and duplicate keys are accepted. A type that
+/// forbids them must check for them.
 #[doc(alias = "serialization", alias = "serde")]
 pub trait Codec: Send + Sync + 'static {
     /// Encodes a value.
     ///
     /// # Errors
     ///
-    /// [`CodecError::TooLarge`] if the result exceeds the limit, or [`CodecError::Encode`] if the format cannot
-    /// represent the value.
+    /// [`CodecError::TooLarge`] if the result exceeds the limit, or [`CodecError::Encode`] if the format
+    /// cannot represent the value.
     fn encode<T: Serialize + ?Sized>(&self, value: &T) -> Result<Bytes, CodecError>;
 
     /// Decodes exactly one value. Implementations must not panic on malformed input, and must keep allocation
@@ -57,8 +58,8 @@ pub trait Codec: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// [`CodecError::TooLarge`] if the input exceeds the limit, [`CodecError::Decode`] if it is not an encoded `T`, or
-    /// [`CodecError::Trailing`] if bytes remain.
+    /// [`CodecError::TooLarge`] if the input exceeds the limit, [`CodecError::Decode`] if it is not an
+    /// encoded `T`, or [`CodecError::Trailing`] if bytes remain.
     fn decode<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<T, CodecError>;
 }
 

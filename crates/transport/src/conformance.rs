@@ -1,6 +1,7 @@
 //! The conformance kit: tests a [`Transport`] implementation against the trait's numbered contract.
 //!
-//! Use [`Members`] if a closure can start a node and dropping the transport stops it. Otherwise implement [`Cluster`].
+//! Use [`Members`] if a closure can start a node and dropping the transport stops it. Otherwise implement
+//! [`Cluster`].
 //!
 //! ```
 //! use std::sync::Arc;
@@ -20,20 +21,24 @@
 //! # });
 //! ```
 //!
-//! A [`Revision`] gains no cases in later releases, so an upgrade does not fail a transport that has passed. From revision 2,
-//! the [`Report`] also says whether the transport can carry each [`Workload`], and why not.
+//! A [`Revision`] gains no cases in later releases, so an upgrade does not fail a transport that has passed.
+//! From revision 2, the [`Report`] also says whether the transport can carry each [`Workload`], and why not.
 //!
 //! # Limits
 //!
-//! - The partition cases run only if the fixture implements [`Cluster::partition`]. Partitions cut both directions.
+//! - The partition cases run only if the fixture implements [`Cluster::partition`]. Partitions cut both
+//!   directions.
 //! - A lost peer must be detected within [`Cluster::loss_detection`], which is 5 s by default.
-//! - The kit sees a queue's byte limit from outside. The limit must be under 1 GiB, and low enough that the largest
-//!   bodies reach it before the message limit. A queue of the largest bodies that holds at most 16 MiB always passes.
-//! - Clause 23 is broken if a burst of 512 small messages takes longer than both 2 s and ten round trips, three times in a row.
-//! - A run first [measures the bandwidth](Report::bandwidth), and its time limits allow each transfer twice the time that it
-//!   needs at that rate. The cases move over 10 MB, so they can take minutes on a slow network unless Tokio's clock is paused.
-//! - The kit tests the contract, and does not run the protocols. Raft's timeouts must still suit the network's round trip, and
-//!   the application's commands and snapshots its bandwidth.
+//! - The kit sees a queue's byte limit from outside. The limit must be under 1 GiB, and low enough that the
+//!   largest bodies reach it before the message limit. A queue of the largest bodies that holds at most 16
+//!   MiB always passes.
+//! - Clause 23 is broken if a burst of 512 small messages takes longer than both 2 s and ten round trips,
+//!   three times in a row.
+//! - A run first [measures the bandwidth](Report::bandwidth), and its time limits allow each transfer twice
+//!   the time that it needs at that rate. The cases move over 10 MB, so they can take minutes on a slow
+//!   network unless Tokio's clock is paused.
+//! - The kit tests the contract, and does not run the protocols. Raft's timeouts must still suit the
+//!   network's round trip, and the application's commands and snapshots its bandwidth.
 
 mod addresses;
 mod bandwidth;
@@ -72,11 +77,12 @@ pub use self::workload::{CannotCarry, Workload};
 
 /// A test fixture: several nodes that are peers of each other. Dropping it must stop them.
 ///
-/// The provided methods declare optional capabilities. Cases that need a missing capability are reported as not
-/// applicable.
+/// The provided methods declare optional capabilities. Cases that need a missing capability are reported as
+/// not applicable.
 #[async_trait]
 pub trait Cluster: Send + Sync {
-    /// Returns the transport of the node at zero-based `index`. The kit drops its references before crashing that node.
+    /// Returns the transport of the node at zero-based `index`. The kit drops its references before crashing
+    /// that node.
     fn node(&self, index: usize) -> Arc<dyn Transport>;
 
     /// Stops a node immediately, as if its process had been killed.
@@ -92,7 +98,8 @@ pub trait Cluster: Send + Sync {
         None
     }
 
-    /// Returns whether higher-priority lanes overtake lower ones. Default: `true`. Returning `false` skips clause 20.
+    /// Returns whether higher-priority lanes overtake lower ones. Default: `true`. Returning `false` skips
+    /// clause 20.
     fn lanes_apart(&self) -> bool {
         true
     }
@@ -130,9 +137,9 @@ pub enum Revision {
 
 /// Runs the cases of a revision, each on a new cluster.
 ///
-/// `start` receives the number of nodes to create. A case fails after 60 s of Tokio time, or later if the network is slow or
-/// [`Cluster::loss_detection`] exceeds its default. The runtime needs its timer enabled and may be single-threaded.
-/// For in-process transports, Tokio's paused clock removes the waits.
+/// `start` receives the number of nodes to create. A case fails after 60 s of Tokio time, or later if the
+/// network is slow or [`Cluster::loss_detection`] exceeds its default. The runtime needs its timer enabled
+/// and may be single-threaded. For in-process transports, Tokio's paused clock removes the waits.
 pub async fn run_revision<S, F, C>(revision: Revision, start: S) -> Report
 where
     S: Fn(usize) -> F,
@@ -142,7 +149,8 @@ where
     run_if(|case| case.revision <= revision, start).await
 }
 
-/// Runs [`Revision::V1`], as [`run_revision`] does. That revision does not show whether a transport can carry a cluster.
+/// Runs [`Revision::V1`], as [`run_revision`] does. That revision does not show whether a transport can carry
+/// a cluster.
 pub async fn run<S, F, C>(start: S) -> Report
 where
     S: Fn(usize) -> F,
@@ -199,7 +207,8 @@ enum Stop {
     Broken(String),
     /// Why the clause cannot be tested on this cluster.
     NotApplicable(String),
-    /// The fixture cannot partition. The case is not reported, because some callers require every outcome to be a pass.
+    /// The fixture cannot partition. The case is not reported, because some callers require every outcome to
+    /// be a pass.
     NoPartitions,
 }
 

@@ -13,8 +13,8 @@ pub use crate::address::AddressError;
 pub use crate::rpc::RpcError;
 pub use quorate_core::HasOutcome;
 
-/// An error from [`try_send`](crate::Transport::try_send). Nothing was sent, and each variant returns the message
-/// unchanged.
+/// An error from [`try_send`](crate::Transport::try_send). Nothing was sent, and each variant returns the
+/// message unchanged.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
 pub enum SendError {
@@ -109,7 +109,8 @@ pub enum CallError {
     /// The peer responded with an error status.
     #[error("peer returned an error ({effect}): {0}", effect = .0.effect())]
     Remote(Status),
-    /// The request body exceeds the local or the peer's [`body_max`](crate::Transport::body_max). Nothing was sent.
+    /// The request body exceeds the local or the peer's [`body_max`](crate::Transport::body_max). Nothing was
+    /// sent.
     #[error("request not sent: body of {len} bytes exceeds the limit of {max}; split it")]
     TooLarge {
         /// The body's length in bytes.
@@ -174,8 +175,8 @@ impl Reason {
 
 /// The reason for a rejected handshake.
 ///
-/// The address is reachable, so fast retries do not help. Usually an operator must correct an address, version, limit
-/// or certificate.
+/// The address is reachable, so fast retries do not help. Usually an operator must correct an address,
+/// version, limit or certificate.
 #[doc(alias = "handshake error")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Error)]
 #[non_exhaustive]
@@ -203,7 +204,8 @@ pub enum Refusal {
         /// The peer's highest version.
         max: u16,
     },
-    /// The peer has seen a newer incarnation of this node: this process was replaced, or two processes share a node ID.
+    /// The peer has seen a newer incarnation of this node: this process was replaced, or two processes share
+    /// a node ID.
     #[error("a newer process has used the connecting node's ID; stop the duplicate process")]
     OldBoot,
     /// The address leads to a superseded incarnation of the peer that is still running.
@@ -223,7 +225,8 @@ pub enum Refusal {
         /// The rejection code.
         number: u8,
     },
-    /// The other end's handshake was not understood. Only one side uses TLS, or the other end is not a quorate endpoint.
+    /// The other end's handshake was not understood. Only one side uses TLS, or the other end is not a
+    /// quorate endpoint.
     #[error(
         "either only one side has the cluster's secret or certificates and uses TLS, or another program has that port; check that \
          both sides have them, and then the address"
@@ -370,7 +373,8 @@ pub enum StatusCode {
 }
 
 impl StatusCode {
-    /// Decodes a wire value. Unknown values become [`Failed`](Self::Failed), which makes no claim about the outcome.
+    /// Decodes a wire value. Unknown values become [`Failed`](Self::Failed), which makes no claim about the
+    /// outcome.
     pub const fn from_wire(number: u8) -> Self {
         match number {
             2 => Self::Rejected,

@@ -31,7 +31,8 @@ pub enum PeerEvent {
         /// The cause.
         why: Refusal,
     },
-    /// This subscriber lagged and lost events. The current state follows; treat peers without a new `Up` as down.
+    /// This subscriber lagged and lost events. The current state follows; treat peers without a new `Up` as
+    /// down.
     #[doc(alias = "lagged")]
     Missed {
         /// A lower bound on the number of lost events.
@@ -41,8 +42,8 @@ pub enum PeerEvent {
 
 /// A subscription to peer connectivity events.
 ///
-/// It first yields the current state, as one [`Up`](PeerEvent::Up) or [`Refused`](PeerEvent::Refused) per such peer,
-/// and then the changes. To wait for a peer before the first call:
+/// It first yields the current state, as one [`Up`](PeerEvent::Up) or [`Refused`](PeerEvent::Refused) per
+/// such peer, and then the changes. To wait for a peer before the first call:
 ///
 /// ```
 /// use quorate_transport::{ClusterId, MemoryNetwork, NodeId, PeerEvent, Transport};
@@ -107,13 +108,14 @@ pub struct PeerEventSender(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     changes: broadcast::Sender<PeerEvent>,
-    /// The latest event of each connected or rejected peer. Locked while emitting, so that a new subscriber sees each
-    /// change exactly once.
+    /// The latest event of each connected or rejected peer. Locked while emitting, so that a new subscriber
+    /// sees each change exactly once.
     current: Mutex<BTreeMap<NodeId, PeerEvent>>,
 }
 
 impl PeerEventSender {
-    /// Creates a sender that buffers `capacity` events for slow subscribers. The capacity is clamped to 1..=65,536.
+    /// Creates a sender that buffers `capacity` events for slow subscribers. The capacity is clamped to
+    /// 1..=65,536.
     pub fn new(capacity: usize) -> Self {
         let changes = broadcast::Sender::new(capacity.clamp(1, 1 << 16));
         Self(Arc::new(Shared { changes, current: Mutex::default() }))
@@ -139,7 +141,8 @@ impl PeerEventSender {
         let _ = self.0.changes.send(event);
     }
 
-    /// Clears a recorded rejection without emitting an event. Call it when the peer becomes unreachable or is removed.
+    /// Clears a recorded rejection without emitting an event. Call it when the peer becomes unreachable or is
+    /// removed.
     pub fn forget_refusal(&self, node: NodeId) {
         let mut current = self.0.lock();
         if matches!(current.get(&node), Some(PeerEvent::Refused { .. })) {

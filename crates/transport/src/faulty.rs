@@ -23,8 +23,8 @@ use crate::{
     SendError, Transport,
 };
 
-/// Fault injection for any [`Transport`]: loss, duplication, delay, reordering, corruption, partitions and bandwidth
-/// limits.
+/// Fault injection for any [`Transport`]: loss, duplication, delay, reordering, corruption, partitions and
+/// bandwidth limits.
 ///
 /// Faults are seeded, apply to all peers or to single ones, and can change at run time.
 ///
@@ -48,21 +48,22 @@ use crate::{
 ///
 /// # Scope
 ///
-/// Faults affect this node's outgoing messages, its requests and their responses. Only partitions ([`Cut`]) also affect
-/// traffic that peers initiate. Wrap each node to inject faults everywhere.
+/// Faults affect this node's outgoing messages, its requests and their responses. Only partitions ([`Cut`])
+/// also affect traffic that peers initiate. Wrap each node to inject faults everywhere.
 ///
-/// If a request or response is lost, this node's call waits until its deadline ([`CallError::DeadlineExceeded`]) or,
-/// without one, for [`FaultyConfig::give_up`] ([`CallError::Indeterminate`]). A peer's call into a partition waits
-/// until its own deadline or until the connection closes. Delayed messages are dropped when the peer disconnects or
-/// restarts, provided that the inner transport emits peer events.
+/// If a request or response is lost, this node's call waits until its deadline
+/// ([`CallError::DeadlineExceeded`]) or, without one, for [`FaultyConfig::give_up`]
+/// ([`CallError::Indeterminate`]). A peer's call into a partition waits until its own deadline or until the
+/// connection closes. Delayed messages are dropped when the peer disconnects or restarts, provided that the
+/// inner transport emits peer events.
 ///
-/// Loss and duplication violate clause 4 of the contract, reordering clause 5, and corruption clause 3. A delayed or
-/// dropped message to an unknown peer is accepted instead of rejected; per-peer faults avoid this.
+/// Loss and duplication violate clause 4 of the contract, reordering clause 5, and corruption clause 3. A
+/// delayed or dropped message to an unknown peer is accepted instead of rejected; per-peer faults avoid this.
 ///
 /// # Cost and determinism
 ///
-/// Without faults, the wrapper only adds locking. Delays use Tokio's millisecond timer. On a single-threaded runtime
-/// with a paused clock, the same seed produces the same faults. [`FaultyConfig`] bounds the queues.
+/// Without faults, the wrapper only adds locking. Delays use Tokio's millisecond timer. On a single-threaded
+/// runtime with a paused clock, the same seed produces the same faults. [`FaultyConfig`] bounds the queues.
 #[doc(alias = "fault injection", alias = "chaos")]
 #[derive(Debug)]
 pub struct Faulty {
@@ -174,7 +175,8 @@ impl Transport for Faulty {
     }
 
     async fn dial(&self, address: &str) -> Result<NodeId, AddressError> {
-        // The node at the address is known only afterwards, so a per-peer partition cannot stop the attempt itself.
+        // The node at the address is known only afterwards, so a per-peer partition cannot stop the attempt
+        // itself.
         let peer = self.shared.inner.dial(address).await?;
         if self.faults(peer).cut != Cut::None {
             return Err(AddressError::unreachable(address, "an injected partition is in effect"));

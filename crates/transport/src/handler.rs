@@ -31,8 +31,8 @@ use crate::{Access, Body, Lane, NodeIdentity, ProtocolId, Status, StatusCode};
 pub trait Handler: Send + Sync + 'static {
     /// Handles a one-way message. The default drops it.
     ///
-    /// Runs on the connection's read task, in send order per peer and lane, and must not block. Pass longer work to a
-    /// bounded queue and drop the message if that is full.
+    /// Runs on the connection's read task, in send order per peer and lane, and must not block. Pass longer
+    /// work to a bounded queue and drop the message if that is full.
     fn on_message(&self, from: NodeIdentity, message: Incoming) {
         let _ = (from, message);
     }
@@ -43,13 +43,13 @@ pub trait Handler: Send + Sync + 'static {
     ///
     /// # Cancel safety
     ///
-    /// The future can be dropped at any `.await`: on cancellation, at the deadline or on connection loss. Move work
-    /// that must complete to another task.
+    /// The future can be dropped at any `.await`: on cancellation, at the deadline or on connection loss.
+    /// Move work that must complete to another task.
     ///
     /// # Errors
     ///
-    /// The [`Status`] reaches the caller unchanged. Return [`StatusCode::Failed`] if the request may have taken effect;
-    /// the other codes tell the caller that it did not.
+    /// The [`Status`] reaches the caller unchanged. Return [`StatusCode::Failed`] if the request may have
+    /// taken effect; the other codes tell the caller that it did not.
     async fn on_call(&self, from: NodeIdentity, call: Incoming) -> Result<Body, Status> {
         let _ = from;
         Err(Status::new(
@@ -58,16 +58,18 @@ pub trait Handler: Send + Sync + 'static {
         ))
     }
 
-    /// Whether senders below [`Access::Member`] reach this handler, which must then check [`Incoming::access`]. By default,
-    /// their messages are dropped and their calls are rejected. A wrapper must forward it.
+    /// Whether senders below [`Access::Member`] reach this handler, which must then check
+    /// [`Incoming::access`]. By default, their messages are dropped and their calls are rejected. A wrapper
+    /// must forward it.
     fn accepts_clients(&self) -> bool {
         false
     }
 
     /// Whether a call that waits gets a task of its own. The default is `true`.
     ///
-    /// With `false`, a transport may poll the future of [`on_call`](Self::on_call) on the task that serves the connection, which
-    /// costs less. That future must then never block or compute for long. A wrapper should forward this method.
+    /// With `false`, a transport may poll the future of [`on_call`](Self::on_call) on the task that serves
+    /// the connection, which costs less. That future must then never block or compute for long. A wrapper
+    /// should forward this method.
     fn needs_task(&self) -> bool {
         true
     }

@@ -12,9 +12,10 @@ use crate::{Body, CallError, Incoming, Message, NodeIdentity, Reason, Registry, 
 
 /// An in-process message envelope, for transport implementers.
 ///
-/// It implements deadlines, cancellation and outcome reporting over any in-process queue. The sender queues it and the
-/// receiver [opens](Self::open) it. Dropping it unopened fails the call with [`CallError::NotSent`]. It cannot be
-/// serialized. The `custom_transport` example builds a complete transport on it.
+/// It implements deadlines, cancellation and outcome reporting over any in-process queue. The sender queues
+/// it and the receiver [opens](Self::open) it. Dropping it unopened fails the call with
+/// [`CallError::NotSent`]. It cannot be serialized. The `custom_transport` example builds a complete
+/// transport on it.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -87,8 +88,8 @@ impl Letter {
 
     /// Dispatches the message to its handler.
     ///
-    /// For a request, returns a future that runs the handler; spawn it. Returns `None` after delivering a one-way
-    /// message, and for an expired or cancelled one. A response over `body_max` bytes becomes
+    /// For a request, returns a future that runs the handler; spawn it. Returns `None` after delivering a
+    /// one-way message, and for an expired or cancelled one. A response over `body_max` bytes becomes
     /// [`StatusCode::Failed`](crate::StatusCode::Failed).
     ///
     /// # Cancel safety
@@ -117,7 +118,8 @@ impl Letter {
             registry.deliver(from, incoming);
             return None;
         };
-        // A caller that has timed out reports "not sent", so the handler may start only if this wins the race.
+        // A caller that has timed out reports "not sent", so the handler may start only if this wins the
+        // race.
         if pending.is_cancelled() || !pending.sent.mark() {
             return None;
         }

@@ -156,8 +156,9 @@ pub struct Message {
     /// The timeout, measured from sending, or `None` for no limit.
     ///
     /// An expired one-way message may be dropped. An expired call fails with
-    /// [`CallError::DeadlineExceeded`](crate::CallError::DeadlineExceeded) and its handler is dropped. The remaining
-    /// time is transmitted, so clocks need not agree. The receiver does not subtract network latency.
+    /// [`CallError::DeadlineExceeded`](crate::CallError::DeadlineExceeded) and its handler is dropped. The
+    /// remaining time is transmitted, so clocks need not agree. The receiver does not subtract network
+    /// latency.
     pub deadline: Option<Duration>,
     /// The payload.
     pub body: Body,

@@ -45,13 +45,13 @@ use crate::{
 /// | `quorate_transport_peer_changes_total` | counter | `peer`, `to` | Transitions to `up`, `down` or `refused` |
 ///
 /// - `reason` is `full`, `unknown_peer`, `too_large`, `disconnected` or `closed`.
-/// - `result` is `ok`, `not_sent`, `indeterminate`, `deadline`, `failed`, `rejected`, `overloaded`, `unsupported`,
-///   `too_large` or `cancelled`.
-/// - `peer` is the node ID. It is `unknown` for one-way messages to unknown peers, and for nodes beyond the first
-///   4,096.
+/// - `result` is `ok`, `not_sent`, `indeterminate`, `deadline`, `failed`, `rejected`, `overloaded`,
+///   `unsupported`, `too_large` or `cancelled`.
+/// - `peer` is the node ID. It is `unknown` for one-way messages to unknown peers, and for nodes beyond the
+///   first 4,096.
 ///
-/// Install the recorder first: most series are bound when a peer is first seen. Each peer has about twenty series. A
-/// message costs one read lock and two counter updates.
+/// Install the recorder first: most series are bound when a peer is first seen. Each peer has about twenty
+/// series. A message costs one read lock and two counter updates.
 #[doc(alias = "metrics", alias = "prometheus")]
 pub struct Metered {
     inner: Arc<dyn Transport>,

@@ -45,8 +45,8 @@ impl fmt::Debug for Registration {
 
 /// A handler dispatch table, for transport implementers.
 ///
-/// It catches handler panics and limits concurrent calls per protocol. A lookup takes a read lock, which is released
-/// before the handler runs. Clones share the table.
+/// It catches handler panics and limits concurrent calls per protocol. A lookup takes a read lock, which is
+/// released before the handler runs. Clones share the table.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -111,7 +111,8 @@ impl Registry {
     ///
     /// # Errors
     ///
-    /// [`RegisterError::Taken`] if it already has one, or [`RegisterError::Closed`] after [`close`](Self::close).
+    /// [`RegisterError::Taken`] if it already has one, or [`RegisterError::Closed`] after
+    /// [`close`](Self::close).
     pub fn register(
         &self,
         protocol: ProtocolId,
@@ -150,9 +151,9 @@ impl Registry {
     ///
     /// # Errors
     ///
-    /// The handler's status, or [`StatusCode::Unsupported`] without a handler, [`StatusCode::Overloaded`] at the limit,
-    /// [`StatusCode::Failed`] after a panic, or [`StatusCode::Rejected`] after [`close`](Self::close) and for a client
-    /// that the handler does not accept.
+    /// The handler's status, or [`StatusCode::Unsupported`] without a handler, [`StatusCode::Overloaded`] at
+    /// the limit, [`StatusCode::Failed`] after a panic, or [`StatusCode::Rejected`] after
+    /// [`close`](Self::close) and for a client that the handler does not accept.
     pub fn answer(
         &self,
         from: NodeIdentity,

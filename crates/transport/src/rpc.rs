@@ -39,10 +39,12 @@ use crate::{
 /// # Ok(()) }
 /// ```
 ///
-/// For several operations, make the request an enum. For typed application errors, make the response a `Result`.
+/// For several operations, make the request an enum. For typed application errors, make the response a
+/// `Result`.
 ///
-/// Declare it with `Rpc::named`, of the feature `self-describing`, so that the types can change between releases. A value can have
-/// 128 levels of nesting, and up to 16 MiB and the transport's [`body_max`](Transport::body_max).
+/// Declare it with `Rpc::named`, of the feature `self-describing`, so that the types can change between
+/// releases. A value can have 128 levels of nesting, and up to 16 MiB and the transport's
+/// [`body_max`](Transport::body_max).
 #[doc(alias = "typed", alias = "service")]
 pub struct Rpc<Request, Response> {
     protocol: ProtocolId,
@@ -53,7 +55,8 @@ pub struct Rpc<Request, Response> {
 }
 
 impl<Request, Response> Rpc<Request, Response> {
-    /// Declares a protocol that sends the names of fields and variants. Its calls use the normal lane and time out after 10 s.
+    /// Declares a protocol that sends the names of fields and variants. Its calls use the normal lane and
+    /// time out after 10 s.
     ///
     /// ```
     /// use std::time::Duration;
@@ -64,10 +67,12 @@ impl<Request, Response> Rpc<Request, Response> {
     ///     Rpc::named(ProtocolId::USER).within(Duration::from_secs(1));
     /// ```
     ///
-    /// The two sides may run different releases, whose types differ as [`SelfDescribing`](crate::SelfDescribing) allows:
+    /// The two sides may run different releases, whose types differ as
+    /// [`SelfDescribing`](crate::SelfDescribing) allows:
     ///
     /// - A server rejects a request with a variant that its type lacks. The call is then not done.
-    /// - Each side ignores the fields that its type lacks. If a server must not ignore a field, such as `dry_run`, add a variant instead.
+    /// - Each side ignores the fields that its type lacks. If a server must not ignore a field, such as
+    ///   `dry_run`, add a variant instead.
     /// - A response that the caller cannot read is [`RpcError::Response`].
     #[cfg(feature = "self-describing")]
     #[doc(alias("self-describing", "schema evolution"))]
@@ -77,11 +82,12 @@ impl<Request, Response> Rpc<Request, Response> {
 
     /// Like `named`, but encodes with [`Bincode`](crate::Bincode), which sends positions instead of names.
     ///
-    /// Superseded by `named`. Both sides need the same types, or a server may take one variant for another. Only appending a variant
-    /// is safe. Types that need a self-describing format, such as `serde_json::Value`, do not decode.
+    /// Superseded by `named`. Both sides need the same types, or a server may take one variant for another.
+    /// Only appending a variant is safe. Types that need a self-describing format, such as
+    /// `serde_json::Value`, do not decode.
     ///
-    /// The two forms cannot call each other. To switch, give the named form another protocol ID. Serve both forms in one release, and
-    /// call the named form in the next.
+    /// The two forms cannot call each other. To switch, give the named form another protocol ID. Serve both
+    /// forms in one release, and call the named form in the next.
     #[deprecated(since = "TBD", note = "use `Rpc::named`, so that the types can change")]
     pub const fn new(protocol: ProtocolId) -> Self {
         Self {
@@ -132,10 +138,12 @@ impl<Request, Response> Rpc<Request, Response> {
         self.encoding.decode(&transport.call(to, message).await?).map_err(RpcError::Response)
     }
 
-    /// Answers requests with `handler` until the returned guard is dropped. The notes on [`Handler::on_call`] apply.
+    /// Answers requests with `handler` until the returned guard is dropped. The notes on [`Handler::on_call`]
+    /// apply.
     ///
-    /// A request that does not decode gets [`StatusCode::Rejected`] without reaching the handler. To share state,
-    /// clone it into each future: `move |_, request| { let state = state.clone(); async move { .. } }`.
+    /// A request that does not decode gets [`StatusCode::Rejected`] without reaching the handler. To share
+    /// state, clone it into each future:
+    /// `move |_, request| { let state = state.clone(); async move { .. } }`.
     ///
     /// ```
     /// use quorate_transport::error::RegisterError;

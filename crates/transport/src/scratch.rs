@@ -10,7 +10,8 @@ thread_local! {
     static SPARE: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// An empty buffer, which its thread uses again after the drop. A value that is built in it costs one allocation of its exact size.
+/// An empty buffer, which its thread uses again after the drop. A value that is built in it costs one
+/// allocation of its exact size.
 #[derive(Debug, PartialEq)]
 pub struct Scratch(Vec<u8>);
 

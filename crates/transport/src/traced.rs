@@ -36,8 +36,8 @@ use crate::{
 /// | `sent` | event | trace | A queued one-way message | |
 /// | `refused` | event | debug | A failed `try_send` | `error` |
 ///
-/// All have the target `quorate_transport` and the fields `node`, `peer`, `protocol`, `channel`, `lane` and `bytes`.
-/// Bodies are not recorded. Trace context is not propagated between nodes.
+/// All have the target `quorate_transport` and the fields `node`, `peer`, `protocol`, `channel`, `lane` and
+/// `bytes`. Bodies are not recorded. Trace context is not propagated between nodes.
 #[doc(alias = "tracing")]
 pub struct Traced {
     inner: Arc<dyn Transport>,

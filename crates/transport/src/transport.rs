@@ -15,10 +15,10 @@ use crate::{
 
 /// One-way messaging and request/response (RPC) between the nodes of a cluster.
 ///
-/// The quorate protocols take an `Arc<dyn Transport>`. For a new kind of byte stream, implement `Connector` and `Acceptor`
-/// from `quorate-net`. To run them over a message broker, use the `channel` feature. The `conformance` feature tests
-/// an implementation against the contract and reports violations by clause number. To add behaviour to another transport, see
-/// [`wrapped`](Self::wrapped).
+/// The quorate protocols take an `Arc<dyn Transport>`. For a new kind of byte stream, implement `Connector`
+/// and `Acceptor` from `quorate-net`. To run them over a message broker, use the `channel` feature. The
+/// `conformance` feature tests an implementation against the contract and reports violations by clause
+/// number. To add behaviour to another transport, see [`wrapped`](Self::wrapped).
 ///
 /// ```
 /// # #[cfg(not(feature = "memory"))]
@@ -56,38 +56,40 @@ use crate::{
 ///
 /// ## Messages
 ///
-/// 3. A message arrives at its destination with protocol, channel, lane and body unchanged, or not at all. The
-///    transport invents no messages. Any body from zero to [`body_max`](Self::body_max) bytes is supported, however it
-///    is chunked.
-/// 4. A message or request arrives at most once. Unless its deadline expires, it is lost only with its connection.
-/// 5. One-way messages arrive in order per sender, receiver, lane and connection. [`Handler::on_message`] handles them
-///    one at a time.
+/// 3. A message arrives at its destination with protocol, channel, lane and body unchanged, or not at all.
+///    The transport invents no messages. Any body from zero to [`body_max`](Self::body_max) bytes is
+///    supported, however it is chunked.
+/// 4. A message or request arrives at most once. Unless its deadline expires, it is lost only with its
+///    connection.
+/// 5. One-way messages arrive in order per sender, receiver, lane and connection. [`Handler::on_message`]
+///    handles them one at a time.
 /// 6. A message sent to one incarnation (boot) of a peer never reaches a later one.
-/// 7. [`try_send`](Self::try_send) never waits. Queues are bounded, and a full queue returns the message unchanged in
-///    [`SendError::Full`].
-/// 8. A body over [`body_max`](Self::body_max) fails with `TooLarge` before any of it is sent. The connection and later
-///    messages are unaffected.
+/// 7. [`try_send`](Self::try_send) never waits. Queues are bounded, and a full queue returns the message
+///    unchanged in [`SendError::Full`].
+/// 8. A body over [`body_max`](Self::body_max) fails with `TooLarge` before any of it is sent. The connection
+///    and later messages are unaffected.
 ///
 /// ## Calls
 ///
 /// 9. Each response is matched to its request. A slow call does not block other calls.
 /// 10. A handler's [`Status`](crate::Status) reaches the caller unchanged. A handler panic returns
 ///     [`StatusCode::Failed`](crate::StatusCode::Failed) and affects nothing else.
-/// 11. If a protocol has no handler, calls fail with [`StatusCode::Unsupported`](crate::StatusCode::Unsupported) and
-///     one-way messages are dropped.
-/// 12. A call that is pending at its deadline fails with [`CallError::DeadlineExceeded`]. A call with a zero deadline
-///     is never sent.
-/// 13. The handler receives the remaining time, which is at most the original deadline rounded up to a millisecond.
-/// 14. The handler's future is dropped soon after the caller cancels, the caller is lost or the deadline expires. A
-///     call cancelled while queued is not sent.
-/// 15. [`CallError::NotSent`] means that no part of the request left the node. When the peer or connection is lost,
-///     calls fail with [`CallError::Indeterminate`], or with `NotSent` where that is true. A peer that is shutting down
-///     may return [`StatusCode::Rejected`](crate::StatusCode::Rejected).
+/// 11. If a protocol has no handler, calls fail with
+///     [`StatusCode::Unsupported`](crate::StatusCode::Unsupported) and one-way messages are dropped.
+/// 12. A call that is pending at its deadline fails with [`CallError::DeadlineExceeded`]. A call with a zero
+///     deadline is never sent.
+/// 13. The handler receives the remaining time, which is at most the original deadline rounded up to a
+///     millisecond.
+/// 14. The handler's future is dropped soon after the caller cancels, the caller is lost or the deadline
+///     expires. A call cancelled while queued is not sent.
+/// 15. [`CallError::NotSent`] means that no part of the request left the node. When the peer or connection is
+///     lost, calls fail with [`CallError::Indeterminate`], or with `NotSent` where that is true. A peer that
+///     is shutting down may return [`StatusCode::Rejected`](crate::StatusCode::Rejected).
 ///
 /// ## Handlers
 ///
-/// 16. A protocol has at most one handler. A second registration fails with [`RegisterError::Taken`] and keeps the
-///     first. Dropping the [`Registration`] frees the protocol.
+/// 16. A protocol has at most one handler. A second registration fails with [`RegisterError::Taken`] and
+///     keeps the first. Dropping the [`Registration`] frees the protocol.
 ///
 /// ## Reconnection
 ///
@@ -98,26 +100,28 @@ use crate::{
 /// ## Load
 ///
 /// 19. If concurrent calls per protocol are limited, an excess call fails with
-///     [`StatusCode::Overloaded`](crate::StatusCode::Overloaded) before its handler starts. Other protocols are
-///     unaffected.
+///     [`StatusCode::Overloaded`](crate::StatusCode::Overloaded) before its handler starts. Other protocols
+///     are unaffected.
 /// 20. If the transport prioritizes lanes, higher-priority messages overtake those queued on lower lanes.
 ///
 /// ## Addresses
 ///
-/// Seeds, and so `quorate::cluster::Cluster`, need these two clauses. Raft and the quorum store with a fixed list of
-/// members work without them.
+/// Seeds, and so `quorate::cluster::Cluster`, need these two clauses. Raft and the quorum store with a fixed
+/// list of members work without them.
 ///
-/// 21. [`set_peer_address`](Self::set_peer_address) with a peer's [`advertised_address`](Self::advertised_address) makes
-///     that peer reachable. [`has_peer_address`](Self::has_peer_address) is then true, until
+/// 21. [`set_peer_address`](Self::set_peer_address) with a peer's
+///     [`advertised_address`](Self::advertised_address) makes that peer reachable.
+///     [`has_peer_address`](Self::has_peer_address) is then true, until
 ///     [`remove_peer_address`](Self::remove_peer_address).
-/// 22. [`dial`](Self::dial) of a peer's advertised address returns the peer's ID and makes the peer reachable. A dial ends
-///     even if no node answers. A dial of the node's own address returns the local ID,
-///     [`Refusal::Itself`](crate::Refusal::Itself), [`AddressError::Unreachable`] or [`AddressError::Invalid`].
+/// 22. [`dial`](Self::dial) of a peer's advertised address returns the peer's ID and makes the peer
+///     reachable. A dial ends even if no node answers. A dial of the node's own address returns the local ID,
+///     [`Refusal::Itself`](crate::Refusal::Itself), [`AddressError::Unreachable`] or
+///     [`AddressError::Invalid`].
 ///
 /// ## Throughput
 ///
-/// 23. Queued messages do not each wait for a round trip of their own. Otherwise heartbeats can take all of a slow
-///     network's sends, and writes time out on healthy nodes.
+/// 23. Queued messages do not each wait for a round trip of their own. Otherwise heartbeats can take all of a
+///     slow network's sends, and writes time out on healthy nodes.
 #[doc(alias = "RPC", alias = "network")]
 #[async_trait]
 pub trait Transport: Send + Sync + 'static {
@@ -146,8 +150,8 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Sends a request and waits for the response.
     ///
-    /// There is no default timeout: set one with [`Message::within`]. The response may keep a larger read buffer alive,
-    /// so copy small values that you keep for long.
+    /// There is no default timeout: set one with [`Message::within`]. The response may keep a larger read
+    /// buffer alive, so copy small values that you keep for long.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -170,8 +174,8 @@ pub trait Transport: Send + Sync + 'static {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future cancels the call: a queued request is not sent, and a running handler is dropped. The
-    /// request may still have taken effect.
+    /// Dropping the future cancels the call: a queued request is not sent, and a running handler is dropped.
+    /// The request may still have taken effect.
     ///
     /// # Errors
     ///
@@ -181,8 +185,8 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Registers the handler for a protocol until the returned guard is dropped.
     ///
-    /// The transport owns the handler. A handler that uses the transport must hold a [`Weak`](std::sync::Weak)
-    /// reference: an [`Arc`] forms a cycle that keeps the node running.
+    /// The transport owns the handler. A handler that uses the transport must hold a
+    /// [`Weak`](std::sync::Weak) reference: an [`Arc`] forms a cycle that keeps the node running.
     ///
     /// ```
     /// use std::sync::{Arc, Weak};
@@ -209,7 +213,8 @@ pub trait Transport: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// [`RegisterError::Taken`] if the protocol already has a handler, or [`RegisterError::Closed`] after shutdown.
+    /// [`RegisterError::Taken`] if the protocol already has a handler, or [`RegisterError::Closed`] after
+    /// shutdown.
     fn register(
         &self,
         protocol: ProtocolId,
@@ -236,14 +241,14 @@ pub trait Transport: Send + Sync + 'static {
         self.wrapped().map_or_else(PeerEvents::none, Transport::events)
     }
 
-    /// Returns the node IDs that two running processes are using, as far as this transport has seen. They may include
-    /// the local ID. The default returns none.
+    /// Returns the node IDs that two running processes are using, as far as this transport has seen. They may
+    /// include the local ID. The default returns none.
     fn duplicate_nodes(&self) -> Vec<NodeId> {
         self.wrapped().map_or_else(Vec::new, Transport::duplicate_nodes)
     }
 
-    /// Describes a recent failure of the connection to a peer, for logs and test reports. The peer may have reconnected
-    /// since. The default returns `None`.
+    /// Describes a recent failure of the connection to a peer, for logs and test reports. The peer may have
+    /// reconnected since. The default returns `None`.
     fn last_error(&self, peer: NodeId) -> Option<String> {
         self.wrapped()?.last_error(peer)
     }
@@ -254,14 +259,14 @@ pub trait Transport: Send + Sync + 'static {
         self.wrapped().map_or(BODY_MAX_LEAST, Transport::body_max)
     }
 
-    /// Returns the [named ID](ClusterId::is_named) under which this node also meets peers, while its cluster changes to that name.
-    /// The default returns `None`.
+    /// Returns the [named ID](ClusterId::is_named) under which this node also meets peers, while its cluster
+    /// changes to that name. The default returns `None`.
     fn adopted_cluster(&self) -> Option<ClusterId> {
         self.wrapped()?.adopted_cluster()
     }
 
-    /// Returns the address at which peers can reach this node. It is `None` by default, and for a node without a
-    /// listener.
+    /// Returns the address at which peers can reach this node. It is `None` by default, and for a node
+    /// without a listener.
     fn advertised_address(&self) -> Option<String> {
         self.wrapped()?.advertised_address()
     }
@@ -306,17 +311,18 @@ pub trait Transport: Send + Sync + 'static {
         }
     }
 
-    /// Stops reconnecting to a peer that seems to be gone, but keeps its address. A later message or call still makes
-    /// a connection attempt, so other protocols on this transport are unaffected. Setting its address ends the
-    /// suspension. The transport may forget the suspended peers that have been unused for longest.
+    /// Stops reconnecting to a peer that seems to be gone, but keeps its address. A later message or call
+    /// still makes a connection attempt, so other protocols on this transport are unaffected. Setting its
+    /// address ends the suspension. The transport may forget the suspended peers that have been unused for
+    /// longest.
     ///
     /// Returns whether the transport supports this. The default does nothing and returns `false`.
     fn suspend_peer(&self, peer: NodeId) -> bool {
         self.wrapped().is_some_and(|inner| inner.suspend_peer(peer))
     }
 
-    /// Returns an address for each process behind a seed, such as the records of a DNS name, without connecting to any.
-    /// The transport bounds its time. The default returns the seed itself.
+    /// Returns an address for each process behind a seed, such as the records of a DNS name, without
+    /// connecting to any. The transport bounds its time. The default returns the seed itself.
     ///
     /// # Errors
     ///
@@ -328,13 +334,14 @@ pub trait Transport: Send + Sync + 'static {
         }
     }
 
-    /// Connects to an address, returns the ID of the node there and makes that node reachable. Use it to contact a seed
-    /// whose ID is not known. It makes one attempt, which the transport bounds in time.
+    /// Connects to an address, returns the ID of the node there and makes that node reachable. Use it to
+    /// contact a seed whose ID is not known. It makes one attempt, which the transport bounds in time.
     ///
     /// Implement it as `async fn dial(&self, address: &str) -> Result<NodeId, AddressError>`.
     ///
-    /// All nodes share one seed, so each also dials itself. Return [`Refusal::Itself`](crate::Refusal::Itself) then. If the
-    /// network only refuses such a dial, the seed must resolve to the node's exact [`advertised_address`](Self::advertised_address).
+    /// All nodes share one seed, so each also dials itself. Return
+    /// [`Refusal::Itself`](crate::Refusal::Itself) then. If the network only refuses such a dial, the seed
+    /// must resolve to the node's exact [`advertised_address`](Self::advertised_address).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -352,7 +359,8 @@ pub trait Transport: Send + Sync + 'static {
     ///
     /// An [`AddressError`]. The default returns [`AddressError::Unsupported`].
     #[doc(alias = "connect", alias = "seed")]
-    // This is the signature that `async_trait` generates. The body is written out, so that `can_dial` can recognize it.
+    // This is the signature that `async_trait` generates. The body is written out, so that `can_dial` can
+    // recognize it.
     fn dial<'life0, 'life1, 'async_trait>(
         &'life0 self,
         address: &'life1 str,
@@ -368,15 +376,18 @@ pub trait Transport: Send + Sync + 'static {
         }
     }
 
-    /// Returns whether the transport supports [`dial`](Self::dial), without I/O. Whatever takes a seed checks this at its start.
+    /// Returns whether the transport supports [`dial`](Self::dial), without I/O. Whatever takes a seed checks
+    /// this at its start.
     ///
-    /// The default is true if this transport, or one that it [wraps](Self::wrapped), implements `dial`. To find that out, it calls
-    /// `dial` with the [`advertised_address`](Self::advertised_address), or else with an empty one. The body of an `async fn` does
-    /// not run. Override it if your `dial` can return [`AddressError::Unsupported`], or acts before its future is polled.
+    /// The default is true if this transport, or one that it [wraps](Self::wrapped), implements `dial`. To
+    /// find that out, it calls `dial` with the [`advertised_address`](Self::advertised_address), or else with
+    /// an empty one. The body of an `async fn` does not run. Override it if your `dial` can return
+    /// [`AddressError::Unsupported`], or acts before its future is polled.
     fn can_dial(&self) -> bool {
         let address = self.advertised_address().unwrap_or_default();
         let mut dialling = self.dial(&address);
-        // A future with state is not `NoDial`, and polling it would start I/O. That of an `async fn` always has state.
+        // A future with state is not `NoDial`, and polling it would start I/O. That of an `async fn` always
+        // has state.
         if size_of_val(&*dialling) > 0 {
             return true;
         }
@@ -385,8 +396,8 @@ pub trait Transport: Send + Sync + 'static {
         !matches!(answer, Poll::Ready(Err(AddressError::Unsupported)))
     }
 
-    /// Returns the transport that this one wraps. The other provided methods then forward to it instead of returning their defaults,
-    /// and so will those of later releases. The default is `None`.
+    /// Returns the transport that this one wraps. The other provided methods then forward to it instead of
+    /// returning their defaults, and so will those of later releases. The default is `None`.
     ///
     /// ```
     /// use std::sync::Arc;

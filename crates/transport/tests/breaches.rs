@@ -1,4 +1,5 @@
-//! Tests of the conformance kit: each injected bug fails a case of the clause that it violates, and no other clause.
+//! Tests of the conformance kit: each injected bug fails a case of the clause that it violates, and no other
+//! clause.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;

@@ -127,7 +127,8 @@ fn limits_hold_in_both_directions() {
     assert_eq!(small.decode::<String>(&[0; 9]), Err(CodecError::TooLarge { len: 9, max: 8 }));
 }
 
-/// Checks that the input is refused without allocating more than a small multiple of its length, plus an error message.
+/// Checks that the input is refused without allocating more than a small multiple of its length, plus an
+/// error message.
 fn is_refused<T: for<'de> Deserialize<'de> + std::fmt::Debug>(codec: &impl Codec, bytes: &[u8]) {
     let mut decoded = None;
     let memory = allocation_counter::measure(|| decoded = Some(codec.decode::<T>(bytes)));

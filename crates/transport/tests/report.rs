@@ -180,7 +180,8 @@ async fn a_dial_that_is_written_by_hand_is_not_taken_for_the_default() {
     assert_eq!(outer.dial("memory:2").await.unwrap(), NodeId::new(2));
 }
 
-/// The clock is real, so a kit that gave the busy threads a time slice for each of thousands of yields would time out.
+/// The clock is real, so a kit that gave the busy threads a time slice for each of thousands of yields would
+/// time out.
 #[test]
 fn clause_5_is_kept_on_a_busy_machine() {
     let is_done = AtomicBool::new(false);

@@ -1,4 +1,5 @@
-//! Tracing spans for calls. This is its own test binary, because `tracing` caches span interest for the whole process.
+//! Tracing spans for calls. This is its own test binary, because `tracing` caches span interest for the whole
+//! process.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

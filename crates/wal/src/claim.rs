@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// An in-process lock guard: one log's exclusive use of a disk, released on drop.
 ///
-/// Two logs on clones of one disk would overwrite each other, so [`Disk::claim`](crate::Disk::claim) grants one claim
-/// at a time.
+/// Two logs on clones of one disk would overwrite each other, so [`Disk::claim`](crate::Disk::claim) grants
+/// one claim at a time.
 #[derive(Debug, Default)]
 #[doc(alias = "lock")]
 pub struct Claim {
@@ -38,8 +38,8 @@ impl Drop for Claim {
     }
 }
 
-/// Whether the log has stopped after an I/O error. Shared by its writers: after a failed sync, no later sync can be
-/// trusted.
+/// Whether the log has stopped after an I/O error. Shared by its writers: after a failed sync, no later sync
+/// can be trusted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ended(Arc<AtomicBool>);
 

@@ -9,8 +9,8 @@ use crate::{Disk, Error, Log, StreamId};
 #[derive(Debug, Default)]
 pub(crate) struct Cleaner {
     segment: u32,
-    /// Cursors: the records before this offset, and the states and bounds of the streams before this one, have been
-    /// moved.
+    /// Cursors: the records before this offset, and the states and bounds of the streams before this one,
+    /// have been moved.
     offset: u32,
     stream: StreamId,
     /// Why records could not be moved. Compaction stops from then on.
@@ -62,8 +62,8 @@ impl<D: Disk> Log<D> {
         self.retiring.front().zip(last).is_some_and(|((_, since), last)| *since <= last.sequence)
     }
 
-    /// For a full disk: tries to retire old segments by writing at most `length` bytes of segment `target`, staged
-    /// groups included. All earlier segments must be written. Returns whether at least one retires.
+    /// For a full disk: tries to retire old segments by writing at most `length` bytes of segment `target`,
+    /// staged groups included. All earlier segments must be written. Returns whether at least one retires.
     pub(crate) fn retire_within(&mut self, target: u32, length: u32) -> bool {
         if self.segment(target).end > length {
             return false;
@@ -84,8 +84,9 @@ impl<D: Disk> Log<D> {
         self.retires_in(target)
     }
 
-    /// Whether the live data of `oldest` fits in `target`, and copying leads to a segment that is a quarter dead.
-    /// Without the second condition, a full log would copy a whole segment for each record that is removed.
+    /// Whether the live data of `oldest` fits in `target`, and copying leads to a segment that is a quarter
+    /// dead. Without the second condition, a full log would copy a whole segment for each record that is
+    /// removed.
     fn may_evacuate(&self, oldest: u32, target: u32, length: u32) -> bool {
         let is_last = self.segments.back().is_some_and(|last| last.sequence == target);
         let needed = self.segment(target).end as usize + footprint(self.segment(oldest).live() as usize);
@@ -94,7 +95,8 @@ impl<D: Disk> Log<D> {
         self.cleaner.blocked.is_none() && is_last && needed <= length as usize && pays
     }
 
-    /// Stages copies of about `budget` live bytes of a segment. Returns the cost, or zero if nothing can be copied.
+    /// Stages copies of about `budget` live bytes of a segment. Returns the cost, or zero if nothing can be
+    /// copied.
     fn move_live(&mut self, segment: u32, budget: usize) -> usize {
         self.cleaner.turn_to(segment);
         let moved = match self.segment(segment).live_records {
@@ -144,8 +146,8 @@ impl<D: Disk> Log<D> {
         used.saturating_sub(live) > live.max(2 * u64::from(self.config.segment_bytes))
     }
 
-    /// Rewrites the states and bounds that are in `segment`, and returns the cost. It can resume at the last stream,
-    /// because no stream is ever added to an old segment.
+    /// Rewrites the states and bounds that are in `segment`, and returns the cost. It can resume at the last
+    /// stream, because no stream is ever added to an old segment.
     ///
     /// Checking a stream costs [`LOOK`] bytes, so that a million streams are not scanned in one call.
     fn move_slots(&mut self, segment: u32, budget: usize) -> Result<usize, Error> {

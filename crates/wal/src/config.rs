@@ -5,8 +5,8 @@ use quorate_core::{Checkable, InvalidConfig, StoreId};
 use crate::Error;
 use crate::format::{GROUP_HEADER, RECORD_HEADER, SEGMENT_HEADER};
 
-/// Sizes and limits of a [`Log`](crate::Log). The defaults suit a disk of several gigabytes and records of up to 16
-/// MiB.
+/// Sizes and limits of a [`Log`](crate::Log). The defaults suit a disk of several gigabytes and records of up
+/// to 16 MiB.
 ///
 /// ```
 /// use quorate_wal::{Config, Error, Log, SimulatedDisk, StreamId};
@@ -18,8 +18,8 @@ use crate::format::{GROUP_HEADER, RECORD_HEADER, SEGMENT_HEADER};
 /// # Ok::<(), Error>(())
 /// ```
 ///
-/// With the `serde` feature, it loads from any serde format. Each field is optional, and an unknown one is an error.
-/// A `segment_bytes` of 16 MiB or less also needs a smaller `record_bytes_max`.
+/// With the `serde` feature, it loads from any serde format. Each field is optional, and an unknown one is an
+/// error. A `segment_bytes` of 16 MiB or less also needs a smaller `record_bytes_max`.
 #[derive(Clone, Debug)]
 #[cfg_attr(
     feature = "serde",
@@ -29,17 +29,17 @@ use crate::format::{GROUP_HEADER, RECORD_HEADER, SEGMENT_HEADER};
 pub struct Config {
     /// Size of a segment file: a multiple of 512, from 4 KiB to 1 GiB. Default: 64 MiB.
     ///
-    /// Space is freed one segment at a time, and each segment switch costs an extra sync, so larger segments are faster
-    /// but hold more disk. A new log starts with at most 1 MiB and quadruples up to this size. The value may change
-    /// between opens; see [`Log::shrink`](crate::Log::shrink).
+    /// Space is freed one segment at a time, and each segment switch costs an extra sync, so larger segments
+    /// are faster but hold more disk. A new log starts with at most 1 MiB and quadruples up to this size. The
+    /// value may change between opens; see [`Log::shrink`](crate::Log::shrink).
     pub segment_bytes: u32,
 
     /// Number of emptied segment files kept for reuse: 0 to 64. Default: 2.
     ///
-    /// Each takes `segment_bytes` of disk and saves zero-filling a new file. A [`Directory`](crate::Directory)
-    /// zero-fills ahead of time on a background thread. On a disk that is not [`concurrent`](crate::Disk::concurrent),
-    /// the commit that switches segments waits for it. The reserve for a full disk is one more file, whatever this
-    /// value is.
+    /// Each takes `segment_bytes` of disk and saves zero-filling a new file. A
+    /// [`Directory`](crate::Directory) zero-fills ahead of time on a background thread. On a disk that is not
+    /// [`concurrent`](crate::Disk::concurrent), the commit that switches segments waits for it. The reserve
+    /// for a full disk is one more file, whatever this value is.
     pub spare_segments: usize,
 
     /// Largest record payload in bytes: 1 to `segment_bytes - 604`. Default: 16 MiB.
@@ -58,8 +58,8 @@ pub struct Config {
     /// Maximum number of streams: at least 1. Default: 1,048,576. Each takes about 150 bytes of memory.
     pub streams_max: usize,
 
-    /// Largest [sealed file](crate::Sealed) in bytes: at least 1. Default: 1 GiB. A read loads the whole file into
-    /// memory.
+    /// Largest [sealed file](crate::Sealed) in bytes: at least 1. Default: 1 GiB. A read loads the whole file
+    /// into memory.
     pub sealed_bytes_max: u64,
 
     /// The ID to give a new log; an existing log keeps its own. Default: `None`, which picks a random ID.
@@ -76,8 +76,8 @@ impl Checkable for Config {
 }
 
 impl Config {
-    /// The defaults with another segment size. Records are limited to a quarter of a segment and states to a sixteenth,
-    /// where that is below their default.
+    /// The defaults with another segment size. Records are limited to a quarter of a segment and states to a
+    /// sixteenth, where that is below their default.
     ///
     /// ```
     /// use quorate_wal::{Config, Log, SimulatedDisk};
@@ -133,7 +133,8 @@ impl Config {
         at_least("sealed_bytes_max", self.sealed_bytes_max, 1)
     }
 
-    /// The length of the segment with this number. A new log starts with small segments, so that it opens quickly.
+    /// The length of the segment with this number. A new log starts with small segments, so that it opens
+    /// quickly.
     pub(crate) fn segment_length(&self, sequence: u32, record: usize) -> u32 {
         let steps = sequence.saturating_sub(1).min(5);
         let ladder = (FIRST_SEGMENT << (2 * steps)).min(self.segment_bytes);

@@ -22,8 +22,9 @@ mod platform;
 ///
 /// The operating system releases the lock when the process dies, so a crash needs no cleanup.
 ///
-/// On Unix, all calls go through the open directory, so it can be renamed while in use. A directory or file that they
-/// create is accessible to its owner only. Windows refuses the rename, and new files inherit the directory's access list.
+/// On Unix, all calls go through the open directory, so it can be renamed while in use. A directory or file
+/// that they create is accessible to its owner only. Windows refuses the rename, and new files inherit the
+/// directory's access list.
 ///
 /// Use a local file system (NTFS on Windows). A log does not open on one that refuses to sync directories.
 /// Linux is tested; macOS and Windows are only compiled.
@@ -46,8 +47,8 @@ impl Directory {
     /// Opens and locks a directory, creating it and its parents if needed.
     ///
     /// # Errors
-    /// [`io::ErrorKind::WouldBlock`] if another process or another `Directory` holds the lock; otherwise the operating
-    /// system's error.
+    /// [`io::ErrorKind::WouldBlock`] if another process or another `Directory` holds the lock; otherwise the
+    /// operating system's error.
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref().to_path_buf();
         create_durably(&path, &platform::private_directory())?;
@@ -134,15 +135,16 @@ impl File for fs::File {
 
     #[cfg(target_os = "linux")]
     fn evict(&self, offset: u64, length: u64) {
-        // The kernel keeps a page that the range covers only in part, so the range is widened. A refusal only weakens the scrub.
+        // The kernel keeps a page that the range covers only in part, so the range is widened. A refusal only
+        // weakens the scrub.
         const PAGE: u64 = 4096;
         let length = std::num::NonZeroU64::new(length.saturating_add(2 * PAGE));
         let _ = rustix::fs::fadvise(self, offset - offset % PAGE, length, rustix::fs::Advice::DontNeed);
     }
 }
 
-/// Creates each missing directory and syncs its parent, so that the log's directory survives a crash. The parent of an
-/// existing directory is synced too: its creator may have been killed before that sync.
+/// Creates each missing directory and syncs its parent, so that the log's directory survives a crash. The
+/// parent of an existing directory is synced too: its creator may have been killed before that sync.
 fn create_durably(path: &Path, builder: &fs::DirBuilder) -> io::Result<()> {
     if path.is_dir() {
         return sync_name(path);

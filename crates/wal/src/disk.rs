@@ -15,8 +15,8 @@ use crate::newest::is_record;
 /// memory. An implementation must guarantee:
 ///
 /// 1. Once [`File::sync`] returns `Ok`, all earlier writes to that file survive a crash.
-/// 2. Once [`sync_directory`](Disk::sync_directory) returns `Ok`, all earlier creations, renames and removals survive a
-///    crash.
+/// 2. Once [`sync_directory`](Disk::sync_directory) returns `Ok`, all earlier creations, renames and removals
+///    survive a crash.
 /// 3. [`rename`](Disk::rename) is atomic: after a crash, the target is the old file or the new one.
 /// 4. A full disk is reported as [`io::ErrorKind::StorageFull`] or [`io::ErrorKind::QuotaExceeded`].
 ///
@@ -78,9 +78,9 @@ pub trait Disk: Clone + Send + 'static {
         Ok(())
     }
 
-    /// Whether the log may preallocate segments and close deleted ones on background threads. The default is `false`,
-    /// which keeps the order of operations deterministic. On a concurrent disk, the log also records how far it reaches
-    /// in the names of empty files.
+    /// Whether the log may preallocate segments and close deleted ones on background threads. The default is
+    /// `false`, which keeps the order of operations deterministic. On a concurrent disk, the log also records
+    /// how far it reaches in the names of empty files.
     fn concurrent(&self) -> bool {
         false
     }
@@ -109,10 +109,12 @@ pub trait Disk: Clone + Send + 'static {
 /// # Ok::<(), std::io::Error>(())
 /// ```
 pub trait File: Send + 'static {
-    /// Reads into `buffer` from `offset`. Returns the number of bytes read, which is zero at the end of the file.
+    /// Reads into `buffer` from `offset`. Returns the number of bytes read, which is zero at the end of the
+    /// file.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// Writes all of `bytes` at `offset`, extending the file if needed. Not durable until [`sync`](File::sync).
+    /// Writes all of `bytes` at `offset`, extending the file if needed. Not durable until
+    /// [`sync`](File::sync).
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
     /// Makes the writes to this file durable, its length included (`fdatasync`).
@@ -126,7 +128,8 @@ pub trait File: Send + 'static {
         Ok(self.len()? == 0)
     }
 
-    /// Asks that the next read of a range come from the device instead of a cache, for a scrub. The default does nothing.
+    /// Asks that the next read of a range come from the device instead of a cache, for a scrub. The default
+    /// does nothing.
     fn evict(&self, offset: u64, length: u64) {
         let _ = (offset, length);
     }
@@ -153,8 +156,8 @@ pub fn is_log_file(name: &str) -> bool {
     is_own(name) || is_record(name)
 }
 
-/// For `quorate-raft`: durably adds a suffix to the names of a closed log's files, and overwrites none. The file with the ID
-/// goes first, so that the rest never opens as a shorter log.
+/// For `quorate-raft`: durably adds a suffix to the names of a closed log's files, and overwrites none. The
+/// file with the ID goes first, so that the rest never opens as a shorter log.
 #[doc(hidden)]
 pub fn set_aside(disk: &impl Disk, suffix: &str) -> io::Result<()> {
     let names = BTreeSet::from_iter(disk.list()?);

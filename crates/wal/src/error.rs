@@ -43,8 +43,8 @@ pub enum Error {
 
     /// A write or sync failed, and the log has stopped. Drop it and open it again to see what survived.
     ///
-    /// The operating system may have dropped the unsynced pages, so a second sync could report success falsely. Opening
-    /// rewrites and syncs whatever may not be durable.
+    /// The operating system may have dropped the unsynced pages, so a second sync could report success
+    /// falsely. Opening rewrites and syncs whatever may not be durable.
     #[error(
         "cannot {action} {file}: {source}; the log has stopped and unsynced changes may be lost; check the disk and \
          reopen the log"
@@ -58,8 +58,8 @@ pub enum Error {
         source: io::Error,
     },
 
-    /// A file of the open log was deleted or replaced, or cannot be examined. The log has stopped, because what it
-    /// writes could not be recovered.
+    /// A file of the open log was deleted or replaced, or cannot be examined. The log has stopped, because
+    /// what it writes could not be recovered.
     #[error(
         "a file of the open log was deleted or replaced ({source}); the log has stopped; start again with an empty \
          directory to catch up from the replicas or, if none is left, restore a backup"
@@ -76,14 +76,14 @@ pub enum Error {
 
     /// The disk or quota has no room for a segment or sealed file. The log stays usable.
     ///
-    /// From [`Log::write`](crate::Log::write) and its callers, the outcome is [`Outcome::Unknown`]. The unwritten
-    /// changes stay staged and a later commit writes them, so do not stage them again. From a sealed file or from
-    /// creating a log, the outcome is [`Outcome::NotDone`].
+    /// From [`Log::write`](crate::Log::write) and its callers, the outcome is [`Outcome::Unknown`]. The
+    /// unwritten changes stay staged and a later commit writes them, so do not stage them again. From a
+    /// sealed file or from creating a log, the outcome is [`Outcome::NotDone`].
     ///
-    /// To recover, stop appending, remove old records and commit again. The log keeps one segment in reserve for this.
-    /// The staged changes and the oldest segment's remaining records must fit in it, and some segment must be at least
-    /// a quarter dead. If the commit still fails, reopen the log, which discards the staged changes, and remove more of
-    /// the oldest records.
+    /// To recover, stop appending, remove old records and commit again. The log keeps one segment in reserve
+    /// for this. The staged changes and the oldest segment's remaining records must fit in it, and some
+    /// segment must be at least a quarter dead. If the commit still fails, reopen the log, which discards the
+    /// staged changes, and remove more of the oldest records.
     ///
     /// ```
     /// use quorate_wal::{Config, Error, Log, SimulatedDisk, StreamId};
@@ -238,8 +238,8 @@ pub enum Error {
         max: u64,
     },
 
-    /// The change would exceed [`Config::stage_bytes_max`](crate::Config::stage_bytes_max) and was not staged. Commit,
-    /// then retry.
+    /// The change would exceed [`Config::stage_bytes_max`](crate::Config::stage_bytes_max) and was not
+    /// staged. Commit, then retry.
     #[error(
         "change rejected: the write buffer would exceed `stage_bytes_max` ({max} bytes); commit, then retry"
     )]
@@ -266,8 +266,8 @@ pub enum Error {
 
     /// An I/O error while replacing or removing a sealed file.
     ///
-    /// If the outcome is unknown, either version may be found after a crash. A failed sync also stops the log, as
-    /// [`Error::Write`] does.
+    /// If the outcome is unknown, either version may be found after a crash. A failed sync also stops the
+    /// log, as [`Error::Write`] does.
     #[error(
         "cannot {action} sealed file {file}: {source} (outcome: {outcome}); check the disk, reopen the log and \
          retry"
@@ -289,8 +289,8 @@ quorate_core::impl_has_outcome!(Error);
 impl Error {
     /// Whether the call took effect.
     ///
-    /// [`Error::Write`], [`Error::Deleted`] and [`Error::Failed`] give [`Outcome::Unknown`]: only reopening shows what
-    /// reached the disk. [`Error::Full`] and [`Error::Seal`] carry their outcome. The others give
+    /// [`Error::Write`], [`Error::Deleted`] and [`Error::Failed`] give [`Outcome::Unknown`]: only reopening
+    /// shows what reached the disk. [`Error::Full`] and [`Error::Seal`] carry their outcome. The others give
     /// [`Outcome::NotDone`].
     pub fn outcome(&self) -> Outcome {
         match self {
@@ -300,7 +300,8 @@ impl Error {
         }
     }
 
-    /// Whether stored data is corrupt, truncated or gone. A newer format, a stray file and an I/O error are not corruption.
+    /// Whether stored data is corrupt, truncated or gone. A newer format, a stray file and an I/O error are
+    /// not corruption.
     pub fn is_corruption(&self) -> bool {
         match self {
             Self::Damaged { reason, .. } => *reason != COMPACTION_FAILED,

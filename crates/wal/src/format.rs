@@ -47,8 +47,8 @@ impl SegmentHeader {
         bytes
     }
 
-    /// Whether a torn write can have left these bytes. All headers that a file ever has agree in the magic, version,
-    /// store and length, so a mix of two has them too.
+    /// Whether a torn write can have left these bytes. All headers that a file ever has agree in the magic,
+    /// version, store and length, so a mix of two has them too.
     pub(crate) fn may_be_torn(bytes: &[u8; SEGMENT_HEADER as usize], store: StoreId, length: u32) -> bool {
         let spare = Self::spare(store, length).encode();
         [0..8, 12..32, 36..40].into_iter().all(|field| bytes[field.clone()] == spare[field])
@@ -207,8 +207,8 @@ impl<'a> Record<'a> {
     }
 }
 
-/// Appends a record to `out` and returns its checksum. The caller has checked that the payload's length fits in 32
-/// bits.
+/// Appends a record to `out` and returns its checksum. The caller has checked that the payload's length fits
+/// in 32 bits.
 pub(crate) fn encode_record(
     out: &mut Vec<u8>,
     salt: u32,
@@ -234,8 +234,8 @@ pub(crate) fn encode_record(
     crc
 }
 
-/// The seed of all checksums in a segment. It keeps the bytes of another store, or of the file's previous use, from
-/// passing as this segment's records.
+/// The seed of all checksums in a segment. It keeps the bytes of another store, or of the file's previous
+/// use, from passing as this segment's records.
 pub(crate) fn salt(store: StoreId, sequence: u32) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&store.get().to_le_bytes()), &sequence.to_le_bytes())
 }

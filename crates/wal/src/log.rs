@@ -18,16 +18,16 @@ use crate::{Claim, Config, Disk, Error, Sealed, StreamId};
 
 /// A write-ahead log that holds many streams of records.
 ///
-/// Changes are first *staged* in a memory buffer, where reads already see them. [`write`](Log::write) writes the buffer
-/// to the file, [`sync`](Log::sync) makes what was written durable, and [`commit`](Log::commit) does both. These calls
-/// block.
+/// Changes are first *staged* in a memory buffer, where reads already see them. [`write`](Log::write) writes
+/// the buffer to the file, [`sync`](Log::sync) makes what was written durable, and [`commit`](Log::commit)
+/// does both. These calls block.
 ///
-/// The changes staged between two writes form a *group*, which a crash keeps or loses as a whole. A batch that crosses
-/// a segment boundary is split into several groups, so **a commit is not a transaction**. Recovery yields a prefix of
-/// the groups that includes the synced ones.
+/// The changes staged between two writes form a *group*, which a crash keeps or loses as a whole. A batch
+/// that crosses a segment boundary is split into several groups, so **a commit is not a transaction**.
+/// Recovery yields a prefix of the groups that includes the synced ones.
 ///
-/// A failed write or sync stops the log, and so does the loss of a file: see [`Error::Write`] and [`Error::Deleted`]. A
-/// full disk does not: see [`Error::Full`].
+/// A failed write or sync stops the log, and so does the loss of a file: see [`Error::Write`] and
+/// [`Error::Deleted`]. A full disk does not: see [`Error::Full`].
 ///
 /// ```
 /// # use quorate_wal::{Config, Log, SimulatedDisk};
@@ -131,14 +131,14 @@ impl Log<Directory> {
 impl<D: Disk> Log<D> {
     /// Opens or creates the log on any [`Disk`].
     ///
-    /// Recovery reads the live segments, discards a torn tail (the remains of unsynced writes) and makes the recovered
-    /// records durable. An existing log opens even if the disk is full.
+    /// Recovery reads the live segments, discards a torn tail (the remains of unsynced writes) and makes the
+    /// recovered records durable. An existing log opens even if the disk is full.
     ///
     /// # Errors
     /// - [`Error::Config`], [`Error::Locked`] or [`Error::Read`]; no data was changed.
     /// - [`Error::Damaged`], [`Error::SegmentLength`], [`Error::SegmentMissing`], [`Error::SegmentTwice`],
-    ///   [`Error::Foreign`], [`Error::StoreMissing`] or [`Error::Version`] for an invalid directory; no data was
-    ///   changed.
+    ///   [`Error::Foreign`], [`Error::StoreMissing`] or [`Error::Version`] for an invalid directory; no data
+    ///   was changed.
     /// - [`Error::Full`] if there is no room to create a log.
     /// - [`Error::Write`] or [`Error::Seal`] if a write or sync fails.
     pub fn with_disk(disk: D, config: Config) -> Result<Self, Error> {
@@ -157,8 +157,8 @@ impl<D: Disk> Log<D> {
         self.sealed.clone()
     }
 
-    /// Atomically replaces a file, as [`Sealed::write`] does. On a full disk, it deletes spare segments and tries
-    /// again.
+    /// Atomically replaces a file, as [`Sealed::write`] does. On a full disk, it deletes spare segments and
+    /// tries again.
     ///
     /// # Errors
     /// As [`Sealed::write`].
@@ -201,8 +201,8 @@ impl<D: Disk> Log<D> {
         self.streams.keys().copied()
     }
 
-    /// The indices that a stream holds, including staged changes. `0..0` for an unknown stream or one with only a
-    /// state.
+    /// The indices that a stream holds, including staged changes. `0..0` for an unknown stream or one with
+    /// only a state.
     pub fn range(&self, stream: StreamId) -> Range<u64> {
         self.streams.get(&stream).map_or(0..0, Stream::range)
     }
@@ -227,10 +227,11 @@ impl<D: Disk> Log<D> {
         self.segments.iter().filter(|segment| segment.file.is_some()).map(|s| u64::from(s.length)).sum()
     }
 
-    /// Returns the index and payload of a stream's records in `from..to`, up to `bytes_max` bytes of payload. The first
-    /// record is returned even if it is larger.
+    /// Returns the index and payload of a stream's records in `from..to`, up to `bytes_max` bytes of payload.
+    /// The first record is returned even if it is larger.
     ///
-    /// Staged and unsynced records are included. Adjacent records are fetched with one read and share one buffer.
+    /// Staged and unsynced records are included. Adjacent records are fetched with one read and share one
+    /// buffer.
     ///
     /// ```
     /// # use quorate_wal::{Config, Log, SimulatedDisk};
@@ -273,8 +274,8 @@ impl<D: Disk> Log<D> {
         Ok(found)
     }
 
-    /// How many of these records one read can fetch. They must ascend within one segment, be separated only by group
-    /// headers, and be all in the file or all in one staged group.
+    /// How many of these records one read can fetch. They must ascend within one segment, be separated only
+    /// by group headers, and be all in the file or all in one staged group.
     fn run_length(&self, places: &[(u64, Place)]) -> usize {
         let near = |pair: &[(u64, Place)]| {
             let before = pair[0].1;

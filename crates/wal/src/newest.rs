@@ -1,5 +1,5 @@
-//! Empty files whose names say how far the log reaches. Without them, a log that has lost its newest segment, or the block
-//! with its last groups and their marker, would look like a shorter log.
+//! Empty files whose names say how far the log reaches. Without them, a log that has lost its newest segment,
+//! or the block with its last groups and their marker, would look like a shorter log.
 //!
 //! Each name is a lower bound: it changes after a sync, and is neither synced nor required.
 
@@ -39,9 +39,11 @@ fn name(store: StoreId, number: u64, suffix: &str) -> String {
 }
 
 impl<D: Disk> Log<D> {
-    /// Records the current segment, whose header must be durable. A failure is left to the next segment or opening.
+    /// Records the current segment, whose header must be durable. A failure is left to the next segment or
+    /// opening.
     ///
-    /// The first segment needs no record. A disk that is not concurrent keeps the operations that its seeds replay.
+    /// The first segment needs no record. A disk that is not concurrent keeps the operations that its seeds
+    /// replay.
     pub(crate) fn record_newest(&mut self) {
         if self.head > self.newest.max(1) && self.disk.concurrent() {
             self.record(self.newest.into(), self.head.into(), SEGMENT);

@@ -22,8 +22,8 @@ type Preparing<F> = JoinHandle<io::Result<Spare<F>>>;
 
 /// Preallocates zero-filled files before they are needed.
 ///
-/// Overwriting written blocks needs no allocation, so a sync waits only for the device. On a busy machine, a growing
-/// file was measured at up to fifty times the latency.
+/// Overwriting written blocks needs no allocation, so a sync waits only for the device. On a busy machine, a
+/// growing file was measured at up to fifty times the latency.
 #[derive(Debug)]
 pub(crate) struct Preparer<D: Disk> {
     disk: D,
@@ -33,7 +33,8 @@ pub(crate) struct Preparer<D: Disk> {
     running: Option<Preparing<D::File>>,
     /// Threads that close deleted files.
     closing: Vec<JoinHandle<()>>,
-    /// Whether the last attempt found the disk full. Background attempts would only fill it again after each sync.
+    /// Whether the last attempt found the disk full. Background attempts would only fill it again after each
+    /// sync.
     full: bool,
     /// Why the last preparation failed, unless the disk was full. Such a failure stops the log.
     failure: Option<io::Error>,
@@ -106,8 +107,8 @@ impl<D: Disk> Preparer<D> {
         None
     }
 
-    /// Deletes a file. Closing it frees its pages and blocks, which can take hundreds of milliseconds, so another
-    /// thread does that unless the space is needed now.
+    /// Deletes a file. Closing it frees its pages and blocks, which can take hundreds of milliseconds, so
+    /// another thread does that unless the space is needed now.
     pub(crate) fn delete(&mut self, Spare { name, file, .. }: Spare<D::File>) {
         // If this fails, the next open finds the file again.
         let _ = self.disk.remove(&name);

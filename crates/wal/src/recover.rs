@@ -43,8 +43,8 @@ pub(crate) fn open<D: Disk>(disk: D, config: Config) -> Result<Log<D>, Error> {
         io::ErrorKind::WouldBlock => Error::Locked,
         _ => Error::read("claim", "the directory", error),
     })?;
-    // A process that was killed between a rename and its sync leaves a name that a power failure can undo. So make all
-    // names durable before trusting them.
+    // A process that was killed between a rename and its sync leaves a name that a power failure can undo. So
+    // make all names durable before trusting them.
     disk.sync_directory().map_err(|error| Error::write("sync", "the directory", error))?;
     let list = || disk.list().map_err(|error| Error::read("list", "the directory", error));
     let mut names = list()?;
@@ -81,7 +81,8 @@ pub(crate) fn open<D: Disk>(disk: D, config: Config) -> Result<Log<D>, Error> {
     start_log(disk, config, store, needed, surplus, replay, &names, claim)
 }
 
-/// Creates a log: first a segment, then the store file, so that a directory with that file always has a segment.
+/// Creates a log: first a segment, then the store file, so that a directory with that file always has a
+/// segment.
 fn create<D: Disk>(disk: &D, config: &Config, names: &[String]) -> Result<StoreId, Error> {
     let leftovers: Vec<&String> = names.iter().filter(|name| segment_slot(name).is_some()).collect();
     let empty = leftovers.iter().map(|name| is_empty_segment(disk, name)).collect::<Result<Vec<_>, _>>()?;
@@ -183,7 +184,8 @@ pub(crate) fn look_at<D: Disk>(disk: &D, store: StoreId, name: &str) -> Result<F
     }
 }
 
-/// Whether a log could have written this header. A valid checksum is not enough, because anyone can compute one.
+/// Whether a log could have written this header. A valid checksum is not enough, because anyone can compute
+/// one.
 fn is_possible(header: &SegmentHeader) -> bool {
     let length = is_possible_length(header.length);
     let numbers = (1..NUMBER_END).contains(&header.first_group) && header.epoch < NUMBER_END;
@@ -223,8 +225,8 @@ fn walk<F: File>(
     Ok(walker.end)
 }
 
-/// Fails if the data at the end of the newest segment was once durable, which means corruption and not a torn tail. It
-/// also searches files with an invalid header, because one may have been the next segment.
+/// Fails if the data at the end of the newest segment was once durable, which means corruption and not a torn
+/// tail. It also searches files with an invalid header, because one may have been the next segment.
 fn prove_tail<F: File>(
     top: &Found<F>,
     others: &[Found<F>],
@@ -357,8 +359,8 @@ fn start_log<D: Disk>(
     if log.reserve.is_none() {
         log.fill_reserve()?;
     }
-    // Cut the tail with a group of a new epoch, which is durable before anything else is written. Older bytes after it
-    // have an older epoch and never parse again. On a full disk it may stay staged.
+    // Cut the tail with a group of a new epoch, which is durable before anything else is written. Older bytes
+    // after it have an older epoch and never parse again. On a full disk it may stay staged.
     log.stage_group(0)?;
     log.write_groups()?;
     Ok(log)
@@ -379,8 +381,8 @@ fn count_live<D: Disk>(log: &mut Log<D>) {
     }
 }
 
-/// Keeps the configured number of unused files as spares, and removes the rest. If a removal fails, the next opening
-/// finds the file again.
+/// Keeps the configured number of unused files as spares, and removes the rest. If a removal fails, the next
+/// opening finds the file again.
 fn keep_spares<D: Disk>(
     log: &mut Log<D>,
     surplus: Vec<Found<D::File>>,

@@ -4,11 +4,12 @@ use crate::format::{GROUP_HEADER, SEGMENT_HEADER, SegmentHeader, footprint, salt
 use crate::scan::{End, Window, verified};
 use crate::{Error, File};
 
-/// Makes the newest segment's recovered data durable. Earlier segments were durable when its header was written.
+/// Makes the newest segment's recovered data durable. Earlier segments were durable when its header was
+/// written.
 ///
-/// The data may exist only in the page cache. After a failed sync the kernel marks the pages as clean, so another sync
-/// would do nothing. This therefore rewrites everything not proved durable. The bytes are identical, so a torn write is
-/// harmless.
+/// The data may exist only in the page cache. After a failed sync the kernel marks the pages as clean, so
+/// another sync would do nothing. This therefore rewrites everything not proved durable. The bytes are
+/// identical, so a torn write is harmless.
 pub(crate) fn rewrite_tail<F: File>(
     file: &F,
     name: &str,

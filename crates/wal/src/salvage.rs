@@ -21,9 +21,9 @@ use crate::{Claim, Disk, Error, File, Open, StreamId};
 
 /// A read-only view of the records that still verify in a log that does not open.
 ///
-/// Unlike a [`Log`](crate::Log), it gives no prefix of the changes: a stream can have gaps, and a lost removal brings
-/// older records or an older state back. Only the application can tell what is safe to copy into a new log. Do not use
-/// it on a Raft log, whose votes must not be forgotten.
+/// Unlike a [`Log`](crate::Log), it gives no prefix of the changes: a stream can have gaps, and a lost
+/// removal brings older records or an older state back. Only the application can tell what is safe to copy
+/// into a new log. Do not use it on a Raft log, whose votes must not be forgotten.
 ///
 /// ```
 /// use quorate_wal::{Config, Log, Salvage, SimulatedDisk, StreamId};
@@ -55,7 +55,8 @@ pub struct Damage {
     pub file: String,
     /// Where the damage starts in it.
     pub offset: u64,
-    /// Whether it held no record, or one that shows as a gap in its stream. Otherwise it may have held any changes.
+    /// Whether it held no record, or one that shows as a gap in its stream. Otherwise it may have held any
+    /// changes.
     pub identified: bool,
 }
 
@@ -75,11 +76,12 @@ struct Position {
 }
 
 impl<D: Disk> Salvage<D> {
-    /// Reads the live segments, with one of them in memory at a time. It changes no file, and ignores sealed files.
+    /// Reads the live segments, with one of them in memory at a time. It changes no file, and ignores sealed
+    /// files.
     ///
     /// # Errors
-    /// [`Error::Locked`], [`Error::Read`] or [`Error::Version`]. [`Error::StoreMissing`] if nothing identifies the log,
-    /// or [`Error::Foreign`] or [`Error::SegmentTwice`] if a file was copied in.
+    /// [`Error::Locked`], [`Error::Read`] or [`Error::Version`]. [`Error::StoreMissing`] if nothing
+    /// identifies the log, or [`Error::Foreign`] or [`Error::SegmentTwice`] if a file was copied in.
     pub fn scan(disk: &D) -> Result<Self, Error> {
         let claim = disk.claim().map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => Error::Locked,
@@ -159,7 +161,8 @@ impl<D: Disk> Salvage<D> {
         }
     }
 
-    /// Finds each file's segment number, and returns where each segment starts with the oldest that was live then.
+    /// Finds each file's segment number, and returns where each segment starts with the oldest that was live
+    /// then.
     fn number(&mut self, found: Vec<Found<D::File>>) -> Result<BTreeMap<u32, (Position, u32)>, Error> {
         let count = u32::try_from(found.len()).unwrap_or(u32::MAX);
         let top =
@@ -229,7 +232,8 @@ impl<D: Disk> Salvage<D> {
         Ok(())
     }
 
-    /// Applies a segment's groups. The next segment starts with group `next`, and those after `synced` may be torn.
+    /// Applies a segment's groups. The next segment starts with group `next`, and those after `synced` may be
+    /// torn.
     fn replay_segment(
         &mut self,
         segment: u32,
@@ -264,7 +268,8 @@ impl<D: Disk> Salvage<D> {
             expected = group.sequence.saturating_add(1);
         }
         if next.is_some_and(|next| next > expected) || offset > bytes.len() {
-            // Nothing marks the end of these groups, so only the records up to the first invalid one are used.
+            // Nothing marks the end of these groups, so only the records up to the first invalid one are
+            // used.
             self.damage.push(Damage {
                 file: file.clone(),
                 offset: offset.min(bytes.len()) as u64,
@@ -360,7 +365,8 @@ impl<D: Disk> Salvage<D> {
 /// A segment file's name, handle, header and first bytes.
 type Found<F> = (String, F, Option<SegmentHeader>, Vec<u8>);
 
-/// A segment's valid group headers with their offsets. Remains of a torn tail have an older epoch and are left out.
+/// A segment's valid group headers with their offsets. Remains of a torn tail have an older epoch and are
+/// left out.
 fn groups(bytes: &[u8], salt: u32, mut expected: Position) -> Vec<(usize, GroupHeader)> {
     let mut groups = Vec::new();
     let mut at = SEGMENT_HEADER as usize;

@@ -91,8 +91,8 @@ pub(crate) struct Walker<'f, F> {
     window: Window<'f, F>,
     length: u32,
     salt: u32,
-    /// The number and offset of each group that no later one proves durable. The segment's header comes first, under
-    /// the number of its first group.
+    /// The number and offset of each group that no later one proves durable. The segment's header comes
+    /// first, under the number of its first group.
     unproven: VecDeque<(u64, u32)>,
     pub(crate) end: End,
 }
@@ -151,8 +151,9 @@ impl<'f, F: File> Walker<'f, F> {
     }
 }
 
-/// Searches past the end of a walk for a group that records group `expected` as durable. If there is one, the walk
-/// ended at corruption, and otherwise at a torn tail. A group records this only after the earlier one's sync.
+/// Searches past the end of a walk for a group that records group `expected` as durable. If there is one, the
+/// walk ended at corruption, and otherwise at a torn tail. A group records this only after the earlier one's
+/// sync.
 pub(crate) fn proof_of_damage<F: File>(
     file: &F,
     from: u32,

@@ -14,8 +14,8 @@ use crate::{Disk, Error, File, Log, Open};
 
 /// One pass over the segments and sealed files that a log had when [`Log::scrub`] was called.
 ///
-/// It can run on another thread while the log is written, and skips the files that the log frees meanwhile. Like
-/// [`Sealed`](crate::Sealed), it keeps the directory locked.
+/// It can run on another thread while the log is written, and skips the files that the log frees meanwhile.
+/// Like [`Sealed`](crate::Sealed), it keeps the directory locked.
 ///
 /// ```
 /// # use quorate_wal::{Config, Log, SimulatedDisk};
@@ -81,8 +81,8 @@ impl<D: Disk> Scrub<D> {
     /// Verifies about `bytes` more, and returns whether the pass is complete.
     ///
     /// # Errors
-    /// One for which [`Error::is_corruption`] holds, [`Error::Foreign`], [`Error::Version`] or [`Error::Read`]. The log
-    /// stays usable, and the next call continues with the next file.
+    /// One for which [`Error::is_corruption`] holds, [`Error::Foreign`], [`Error::Version`] or
+    /// [`Error::Read`]. The log stays usable, and the next call continues with the next file.
     pub fn step(&mut self, bytes: usize) -> Result<bool, Error> {
         let mut budget = (bytes as u64).max(1);
         while budget > 0 {
@@ -136,7 +136,8 @@ impl<D: Disk> Scrub<D> {
         Ok(None)
     }
 
-    /// A reused file gets its new header before any group. If a live file was deleted, the next pass reports it.
+    /// A reused file gets its new header before any group. If a live file was deleted, the next pass reports
+    /// it.
     fn is_retired(&self, name: &str, header: &SegmentHeader) -> bool {
         match look_at(&self.disk, self.store, name) {
             Ok(found) => found.header.is_some_and(|now| now.sequence != header.sequence),

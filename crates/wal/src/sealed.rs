@@ -11,11 +11,11 @@ use crate::{Disk, Error, File, Open};
 
 /// Atomically replaced, checksummed files in the log's directory, for snapshots and checkpoints.
 ///
-/// Get this handle from [`Log::sealed`](crate::Log::sealed). It can be used on another thread, so that a large snapshot
-/// does not delay appends. Do not write one name from two threads at once.
+/// Get this handle from [`Log::sealed`](crate::Log::sealed). It can be used on another thread, so that a
+/// large snapshot does not delay appends. Do not write one name from two threads at once.
 ///
-/// A write syncs a temporary file, renames it and syncs the directory. After a crash the file has either the old or the
-/// new contents.
+/// A write syncs a temporary file, renames it and syncs the directory. After a crash the file has either the
+/// old or the new contents.
 ///
 /// ```
 /// # use quorate_wal::{Config, Log, SimulatedDisk};
@@ -50,9 +50,9 @@ impl<D: Disk> Sealed<D> {
     /// A name has 1 to 100 characters from `a-z`, `0-9`, `-`, `_` and `.`, and does not start with a dot.
     ///
     /// # Errors
-    /// After [`Error::SealedName`], [`Error::TooLarge`], [`Error::Full`] and [`Error::Failed`], the file is unchanged.
-    /// The outcome in [`Error::Seal`] says whether it may have been replaced. A failed sync also stops the log, as
-    /// [`Error::Deleted`] does.
+    /// After [`Error::SealedName`], [`Error::TooLarge`], [`Error::Full`] and [`Error::Failed`], the file is
+    /// unchanged. The outcome in [`Error::Seal`] says whether it may have been replaced. A failed sync also
+    /// stops the log, as [`Error::Deleted`] does.
     pub fn write(&self, name: &str, contents: &[u8]) -> Result<(), Error> {
         let file = file_name(name)?;
         let size = contents.len() as u64;
@@ -67,8 +67,8 @@ impl<D: Disk> Sealed<D> {
     /// Returns the contents of a file, or `None` if it does not exist.
     ///
     /// # Errors
-    /// [`Error::SealedName`]; [`Error::Damaged`], [`Error::Foreign`] or [`Error::Version`] for an invalid file;
-    /// [`Error::TooLarge`] for one over the limit; [`Error::Read`] for an I/O error.
+    /// [`Error::SealedName`]; [`Error::Damaged`], [`Error::Foreign`] or [`Error::Version`] for an invalid
+    /// file; [`Error::TooLarge`] for one over the limit; [`Error::Read`] for an I/O error.
     pub fn read(&self, name: &str) -> Result<Option<Bytes>, Error> {
         let file = file_name(name)?;
         let Some((store, contents)) = unseal(&self.disk, &file, self.bytes_max)? else { return Ok(None) };
@@ -81,7 +81,8 @@ impl<D: Disk> Sealed<D> {
     /// Durably removes a file. Returns `false` if it did not exist.
     ///
     /// # Errors
-    /// [`Error::SealedName`], [`Error::Failed`], or [`Error::Seal`] for an I/O error. A failed sync also stops the log.
+    /// [`Error::SealedName`], [`Error::Failed`], or [`Error::Seal`] for an I/O error. A failed sync also
+    /// stops the log.
     pub fn remove(&self, name: &str) -> Result<bool, Error> {
         let file = file_name(name)?;
         self.alive()?;
@@ -109,8 +110,9 @@ impl<D: Disk> Sealed<D> {
         Ok(names)
     }
 
-    /// Checks that the log has not stopped, and still has its files. Commits do this by themselves, so call it every
-    /// few seconds only to learn of a loss while the log is idle. It does not wait for a running commit.
+    /// Checks that the log has not stopped, and still has its files. Commits do this by themselves, so call
+    /// it every few seconds only to learn of a loss while the log is idle. It does not wait for a running
+    /// commit.
     ///
     /// # Errors
     /// [`Error::Deleted`], which stops the log, or [`Error::Failed`].

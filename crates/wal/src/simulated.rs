@@ -12,9 +12,9 @@ use state::State;
 
 /// A deterministic in-memory [`Disk`] with fault injection, for crash tests.
 ///
-/// Killing a process keeps the page cache, so it cannot reveal a missing sync. [`crash`](Self::crash) can. It keeps,
-/// loses or tears each unsynced write independently, and may undo each creation, rename and removal since the last
-/// directory sync. The same seed and operations give the same result.
+/// Killing a process keeps the page cache, so it cannot reveal a missing sync. [`crash`](Self::crash) can. It
+/// keeps, loses or tears each unsynced write independently, and may undo each creation, rename and removal
+/// since the last directory sync. The same seed and operations give the same result.
 ///
 /// Clones share the disk: a test keeps one while the log owns another.
 ///
@@ -81,7 +81,8 @@ pub struct Chances {
     pub full: u32,
     /// A write lands in the wrong place, as by [`misdirect_next_write`](SimulatedDisk::misdirect_next_write).
     pub misdirected_writes: u32,
-    /// A sync of a file does nothing and succeeds, as by [`lie_about_next_sync`](SimulatedDisk::lie_about_next_sync).
+    /// A sync of a file does nothing and succeeds, as by
+    /// [`lie_about_next_sync`](SimulatedDisk::lie_about_next_sync).
     pub lying_syncs: u32,
 }
 
@@ -138,8 +139,8 @@ impl SimulatedDisk {
         self.state().operations
     }
 
-    /// Once [`operations`](Self::operations) reaches this count, further ones fail without effect until a crash or
-    /// restart. Counting up from zero visits each crash point.
+    /// Once [`operations`](Self::operations) reaches this count, further ones fail without effect until a
+    /// crash or restart. Counting up from zero visits each crash point.
     pub fn stop_after(&self, operations: u64) {
         self.state().stop_after = Some(operations);
     }
@@ -154,8 +155,8 @@ impl SimulatedDisk {
         self.state().syncs
     }
 
-    /// Limits the total size of the files in bytes; `None` lifts the limit. A write that would grow them beyond it
-    /// fails with [`io::ErrorKind::StorageFull`].
+    /// Limits the total size of the files in bytes; `None` lifts the limit. A write that would grow them
+    /// beyond it fails with [`io::ErrorKind::StorageFull`].
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state().capacity = bytes;
     }
@@ -167,9 +168,9 @@ impl SimulatedDisk {
 
     /// Makes the next file sync fail.
     ///
-    /// A random part of that file's pending writes becomes durable, and so survives any later crash. Each write has a
-    /// chance of one half. As on Linux, the others stay readable, but a crash loses them even after a later successful
-    /// sync, unless they are written again.
+    /// A random part of that file's pending writes becomes durable, and so survives any later crash. Each
+    /// write has a chance of one half. As on Linux, the others stay readable, but a crash loses them even
+    /// after a later successful sync, unless they are written again.
     pub fn fail_next_sync(&self) {
         self.state().fail_next_sync = true;
     }
@@ -189,7 +190,8 @@ impl SimulatedDisk {
         self.state().fail_next_write = true;
     }
 
-    /// While set, file and directory syncs report success and do nothing. A durability test should fail in this mode.
+    /// While set, file and directory syncs report success and do nothing. A durability test should fail in
+    /// this mode.
     pub fn lie_about_syncs(&self, lie: bool) {
         self.state().lie = lie;
     }
@@ -199,14 +201,14 @@ impl SimulatedDisk {
         self.state().lie_once = true;
     }
 
-    /// Makes the next write succeed at a wrong sector within its file. The write is unaffected if the file is too short
-    /// to hold it elsewhere.
+    /// Makes the next write succeed at a wrong sector within its file. The write is unaffected if the file is
+    /// too short to hold it elsewhere.
     pub fn misdirect_next_write(&self) {
         self.state().misdirect_next_write = true;
     }
 
-    /// Simulates bit rot: durably flips a random bit in a file whose name `among` accepts. Returns the name and bit
-    /// position, or `None` if there is no such data.
+    /// Simulates bit rot: durably flips a random bit in a file whose name `among` accepts. Returns the name
+    /// and bit position, or `None` if there is no such data.
     pub fn rot(&self, among: impl Fn(&str) -> bool) -> Option<(String, u64)> {
         self.state().rot(among)
     }

@@ -1,8 +1,8 @@
 //! Where segment files come from and go to: spares, new files, and the reserve for a full disk.
 //!
-//! Removing records is itself a write. One file, the reserve, is therefore kept for writes that retire a segment, and
-//! that segment's file becomes the next reserve. While there is no such file, the second half of the current segment
-//! serves as the reserve.
+//! Removing records is itself a write. One file, the reserve, is therefore kept for writes that retire a
+//! segment, and that segment's file becomes the next reserve. While there is no such file, the second half of
+//! the current segment serves as the reserve.
 
 use quorate_core::Outcome;
 
@@ -13,10 +13,12 @@ use crate::prepare::Spare;
 use crate::{Disk, Error, Log};
 
 impl<D: Disk> Log<D> {
-    /// Stops writing to a segment file in which a [scrub](Log::scrub) has found damage. Returns whether the file is in use.
+    /// Stops writing to a segment file in which a [scrub](Log::scrub) has found damage. Returns whether the
+    /// file is in use.
     ///
-    /// An unused file is deleted at once. One in use is deleted when it retires, so remove the records that were written
-    /// before this call, and call [`maintain`](Log::maintain). The log then opens again. Other names are ignored.
+    /// An unused file is deleted at once. One in use is deleted when it retires, so remove the records that
+    /// were written before this call, and call [`maintain`](Log::maintain). The log then opens again. Other
+    /// names are ignored.
     ///
     /// # Errors
     /// As [`commit`](Log::commit). After [`Error::Full`], the log stays in its current segment.
@@ -38,13 +40,15 @@ impl<D: Disk> Log<D> {
         Ok(is_in_use)
     }
 
-    /// Applies a lower [`segment_bytes`](crate::Config::segment_bytes) now, instead of when the current segment is full.
+    /// Applies a lower [`segment_bytes`](crate::Config::segment_bytes) now, instead of when the current
+    /// segment is full.
     ///
-    /// It commits, leaves the current segment if that is larger, and replaces a larger reserve. A large segment is deleted
-    /// when it retires.
+    /// It commits, leaves the current segment if that is larger, and replaces a larger reserve. A large
+    /// segment is deleted when it retires.
     ///
     /// # Errors
-    /// As [`commit`](Log::commit). After [`Error::Full`], the log keeps its large files and the call can be repeated.
+    /// As [`commit`](Log::commit). After [`Error::Full`], the log keeps its large files and the call can be
+    /// repeated.
     pub fn shrink(&mut self) -> Result<(), Error> {
         self.commit()?;
         let length = self.config.segment_bytes;
@@ -61,11 +65,12 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Lets the segments follow the size of the log, so that a small log takes little disk and a large one few files.
+    /// Lets the segments follow the size of the log, so that a small log takes little disk and a large one
+    /// few files.
     ///
-    /// Segments then have 4 MiB, and four times as much whenever the live records exceed eight segments, up to
-    /// [`segment_bytes`](crate::Config::segment_bytes). They shrink at this call and in [`maintain`](Log::maintain). Make the call after each
-    /// opening. A larger record still fits.
+    /// Segments then have 4 MiB, and four times as much whenever the live records exceed eight segments, up
+    /// to [`segment_bytes`](crate::Config::segment_bytes). They shrink at this call and in
+    /// [`maintain`](Log::maintain). Make the call after each opening. A larger record still fits.
     ///
     /// # Errors
     /// As [`shrink`](Log::shrink).
@@ -75,7 +80,8 @@ impl<D: Disk> Log<D> {
         self.grow_segments_if_needed();
         self.shrink()?;
         self.drop_useless_spares();
-        // A few live records must not keep a large file. They are copied once, so a large record does not move for ever.
+        // A few live records must not keep a large file. They are copied once, so a large record does not
+        // move for ever.
         let is_large = |segment: &&Segment<_>| segment.length > self.config.segment_bytes;
         if let Some(newest) = self.segments.iter().rfind(is_large) {
             self.evacuate_through = newest.sequence;
@@ -86,7 +92,8 @@ impl<D: Disk> Log<D> {
     /// Whether [`maintain`](Log::maintain) would go on to replace segments that have
     /// [grown on demand](Log::grow_segments_on_demand) by smaller ones. Does no I/O.
     ///
-    /// Shrinking copies the live records, so wait until this has held for a while if the log often grows again.
+    /// Shrinking copies the live records, so wait until this has held for a while if the log often grows
+    /// again.
     pub fn can_shrink(&self) -> bool {
         self.has_oversized_segments() || self.first_live <= self.evacuate_through
     }
@@ -97,7 +104,8 @@ impl<D: Disk> Log<D> {
         self.grown_length(max.min(ON_DEMAND_SEGMENT_MIN), max) < self.config.segment_bytes
     }
 
-    /// It runs when a segment begins, which leaves the background thread time to prepare the next in its new length.
+    /// It runs when a segment begins, which leaves the background thread time to prepare the next in its new
+    /// length.
     pub(crate) fn grow_segments_if_needed(&mut self) {
         let Some(max) = self.segment_bytes_max else { return };
         self.config.segment_bytes = self.grown_length(self.config.segment_bytes, max);
@@ -195,7 +203,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Has the background thread prepare the next segment once this one is half full, or else a longer reserve.
+    /// Has the background thread prepare the next segment once this one is half full, or else a longer
+    /// reserve.
     pub(crate) fn prepare_ahead(&mut self) {
         if !self.disk.concurrent() {
             return;
@@ -227,7 +236,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Deletes spares of a length that no segment will have. A large record can change which length comes next.
+    /// Deletes spares of a length that no segment will have. A large record can change which length comes
+    /// next.
     pub(crate) fn drop_useless_spares(&mut self) {
         let useful = [self.next_length(), self.config.segment_bytes];
         self.drop_spares_except(&useful);

@@ -18,7 +18,8 @@ pub(crate) struct Stage {
     pub(crate) buffer: Vec<u8>,
     /// `size` when a write first found the disk full. Retries of that write add no routine compaction.
     pub(crate) refused_at: Option<usize>,
-    /// The number of the group that starts this epoch. It takes no records, and is synced before the next is written.
+    /// The number of the group that starts this epoch. It takes no records, and is synced before the next is
+    /// written.
     pub(crate) epoch_group: u64,
 }
 
@@ -96,8 +97,8 @@ impl<D: Disk> Log<D> {
     /// Stages the removal of the records at index `from` and later. Does nothing if there are none.
     ///
     /// # Errors
-    /// [`Error::OutOfRange`] if `from` is below the first index, [`Error::UnknownStream`], [`Error::StageFull`] or
-    /// [`Error::Failed`]. Nothing is staged.
+    /// [`Error::OutOfRange`] if `from` is below the first index, [`Error::UnknownStream`],
+    /// [`Error::StageFull`] or [`Error::Failed`]. Nothing is staged.
     pub fn truncate(&mut self, stream: StreamId, from: u64) -> Result<(), Error> {
         self.check_room_for_removal()?;
         let range = self.known_range(stream)?;
@@ -157,11 +158,12 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Stages a new value for the stream's state: small metadata such as Raft's term and vote. The stream need not have
-    /// records.
+    /// Stages a new value for the stream's state: small metadata such as Raft's term and vote. The stream
+    /// need not have records.
     ///
     /// # Errors
-    /// [`Error::TooLarge`], [`Error::StageFull`], [`Error::TooManyStreams`] or [`Error::Failed`]. Nothing is staged.
+    /// [`Error::TooLarge`], [`Error::StageFull`], [`Error::TooManyStreams`] or [`Error::Failed`]. Nothing is
+    /// staged.
     pub fn set_state(&mut self, stream: StreamId, state: &[u8]) -> Result<(), Error> {
         self.check_size("a state", state.len(), self.config.state_bytes_max)?;
         self.check_room(state.len() + RECORD_HEADER)?;
@@ -175,8 +177,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Stages the removal of all the stream's records and sets its next index, for example after installing a snapshot.
-    /// The state is kept.
+    /// Stages the removal of all the stream's records and sets its next index, for example after installing a
+    /// snapshot. The state is kept.
     ///
     /// # Errors
     /// [`Error::StageFull`], [`Error::TooManyStreams`] or [`Error::Failed`]. Nothing is staged.
@@ -325,7 +327,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// After a write found the disk full, removals may exceed the limit: only they can make the next write succeed.
+    /// After a write found the disk full, removals may exceed the limit: only they can make the next write
+    /// succeed.
     fn check_room_for_removal(&self) -> Result<(), Error> {
         match self.check_room(RECORD_HEADER) {
             Err(Error::StageFull { max })

@@ -7,7 +7,8 @@ use quorate_core::text::pad;
 
 use crate::format::{Kind, RECORD_HEADER, Record, u64_at};
 
-/// Identifies one sequence of records in a log, such as a Raft group or a queue. The caller chooses the number.
+/// Identifies one sequence of records in a log, such as a Raft group or a queue. The caller chooses the
+/// number.
 ///
 /// ```
 /// use quorate_wal::{Config, Log, SimulatedDisk, StreamId};
@@ -76,8 +77,8 @@ impl Place {
 /// A stream's in-memory index.
 #[derive(Debug, Default)]
 pub(crate) struct Stream {
-    /// The first index, and the segment of the last record that gives the stream's bounds explicitly. `None` for a
-    /// stream that has only a state.
+    /// The first index, and the segment of the last record that gives the stream's bounds explicitly. `None`
+    /// for a stream that has only a state.
     pub(crate) bounds: Option<Bounds>,
     pub(crate) records: VecDeque<Place>,
     pub(crate) state: Option<(Bytes, Place)>,
@@ -111,8 +112,8 @@ impl Stream {
     }
 }
 
-/// A stream during replay. Unlike a [`Stream`], it may be incomplete: the records before the oldest segment are gone,
-/// and the live ones among them arrive later as copies.
+/// A stream during replay. Unlike a [`Stream`], it may be incomplete: the records before the oldest segment
+/// are gone, and the live ones among them arrive later as copies.
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
     first: Option<u64>,

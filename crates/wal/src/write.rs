@@ -5,7 +5,8 @@ use crate::prepare::Spare;
 use crate::{Disk, Error, File, Log};
 
 impl<D: Disk> Log<D> {
-    /// Makes all staged changes durable with one write and one sync, however many streams they touch (group commit).
+    /// Makes all staged changes durable with one write and one sync, however many streams they touch (group
+    /// commit).
     ///
     /// A segment switch adds a sync, the new segment's header and a second group.
     ///
@@ -19,12 +20,12 @@ impl<D: Disk> Log<D> {
 
     /// Writes the staged changes to the file without syncing them.
     ///
-    /// It may also compact old segments, copying twice the staged bytes or 64 KiB, whichever is more, plus the rest of
-    /// one old group. On a full disk it may copy a whole segment.
+    /// It may also compact old segments, copying twice the staged bytes or 64 KiB, whichever is more, plus
+    /// the rest of one old group. On a full disk it may copy a whole segment.
     ///
     /// # Errors
-    /// After [`Error::Full`], the unwritten changes stay staged and the call can be repeated. After [`Error::Write`],
-    /// [`Error::Deleted`] or [`Error::Failed`], the log must be reopened.
+    /// After [`Error::Full`], the unwritten changes stay staged and the call can be repeated. After
+    /// [`Error::Write`], [`Error::Deleted`] or [`Error::Failed`], the log must be reopened.
     pub fn write(&mut self) -> Result<(), Error> {
         self.alive()?;
         self.check_preparer()?;
@@ -42,7 +43,8 @@ impl<D: Disk> Log<D> {
     /// Makes all written changes durable.
     ///
     /// # Errors
-    /// [`Error::Write`], [`Error::Deleted`] or [`Error::Failed`]. A failed sync is not retried: the log must be reopened.
+    /// [`Error::Write`], [`Error::Deleted`] or [`Error::Failed`]. A failed sync is not retried: the log must
+    /// be reopened.
     #[doc(alias("fsync", "fdatasync"))]
     pub fn sync(&mut self) -> Result<(), Error> {
         self.alive()?;
@@ -54,16 +56,18 @@ impl<D: Disk> Log<D> {
     /// Checks that compaction still works. Does no I/O.
     ///
     /// # Errors
-    /// [`Error::Damaged`] once compaction has failed to read a live record. The log stays usable but grows until it is
-    /// reopened, or the segment is [abandoned](Log::abandon_segment) and its records are removed.
+    /// [`Error::Damaged`] once compaction has failed to read a live record. The log stays usable but grows
+    /// until it is reopened, or the segment is [abandoned](Log::abandon_segment) and its records are removed.
     pub fn health(&self) -> Result<(), Error> {
         self.cleaner.refusal()
     }
 
-    /// Commits and does optional idle-time work: compacts about 4 MiB, writes the [durability marker](Log::mark) and
-    /// preallocates the next segment. It also [shrinks](Log::can_shrink) segments that have grown on demand.
+    /// Commits and does optional idle-time work: compacts about 4 MiB, writes the
+    /// [durability marker](Log::mark) and preallocates the next segment. It also [shrinks](Log::can_shrink)
+    /// segments that have grown on demand.
     ///
-    /// Normally costs at most two syncs, plus the preallocation on a disk that is not [`concurrent`](Disk::concurrent).
+    /// Normally costs at most two syncs, plus the preallocation on a disk that is not
+    /// [`concurrent`](Disk::concurrent).
     ///
     /// # Errors
     /// As [`commit`](Log::commit) and [`health`](Log::health).
@@ -87,11 +91,12 @@ impl<D: Disk> Log<D> {
         self.health()
     }
 
-    /// Writes a durability marker, so that recovery reports corruption of the last commit instead of discarding it as a
-    /// torn tail.
+    /// Writes a durability marker, so that recovery reports corruption of the last commit instead of
+    /// discarding it as a torn tail.
     ///
-    /// Use it at shutdown where [`close`](Log::close) cannot consume the log. It costs one small write and a sync. It
-    /// does nothing if the marker exists, if changes are staged or unsynced, or if the segment has no room.
+    /// Use it at shutdown where [`close`](Log::close) cannot consume the log. It costs one small write and a
+    /// sync. It does nothing if the marker exists, if changes are staged or unsynced, or if the segment has
+    /// no room.
     ///
     /// # Errors
     /// As [`sync`](Log::sync).
@@ -207,8 +212,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Switches to a planned segment. Earlier groups are synced first, so recovery can treat a gap before its header as
-    /// corruption.
+    /// Switches to a planned segment. Earlier groups are synced first, so recovery can treat a gap before its
+    /// header as corruption.
     fn enter(&mut self, sequence: u32) -> Result<(), Error> {
         if sequence == self.head {
             return Ok(());

@@ -199,8 +199,8 @@ fn a_log_that_skips_its_sync_is_caught() {
 
 #[test]
 fn stale_bytes_behind_a_torn_group_never_come_back() {
-    // Groups a (torn) and b (intact) are unsynced. After recovery, a group of a's length replaces it, so b is exactly
-    // where the next group would be.
+    // Groups a (torn) and b (intact) are unsynced. After recovery, a group of a's length replaces it, so b is
+    // exactly where the next group would be.
     let stream = StreamId::new(1);
     for fate in 0..200 {
         let disk = SimulatedDisk::new(fate);

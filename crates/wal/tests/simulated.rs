@@ -1,4 +1,5 @@
-//! The simulated disk's faults: each has its documented effect once, and the log detects it where that is possible.
+//! The simulated disk's faults: each has its documented effect once, and the log detects it where that is
+//! possible.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on stops where it stands")]
 
 use quorate_wal::{Chances, Config, CrashFates, Disk, Error, File, Log, Open, SimulatedDisk, StreamId};

@@ -176,8 +176,8 @@ fn preparation_continues_after_a_record_with_its_own_segment() {
     let disk = SimulatedDisk::new(1);
     let config = Config { segment_bytes: 16 << 20, record_bytes_max: 10 << 20, ..Config::default() };
     let mut log = Log::with_disk(Concurrent(disk.clone()), config).unwrap();
-    // Filling over half of the first segment starts the preparation of the second, of 4 MiB. The next record does not
-    // fit in that.
+    // Filling over half of the first segment starts the preparation of the second, of 4 MiB. The next record
+    // does not fit in that.
     log.append(A, 1, &vec![1; 600 << 10]).unwrap();
     log.commit().unwrap();
     log.append(A, 2, &vec![2; 5 << 20]).unwrap();

@@ -177,6 +177,6 @@ const SETTLE: Duration = Duration::from_millis(100);
 /// The partition's duration. Raft's majority needs part of it to elect a leader.
 const CUT: Duration = Duration::from_secs(4);
 const WRITE_EACH: Duration = Duration::from_millis(250);
-/// Shorter than the partition. A node holds a write this long while it waits for a leader, and would apply it if the
-/// partition healed first.
+/// Shorter than the partition. A node holds a write this long while it waits for a leader, and would apply it
+/// if the partition healed first.
 const REFUSE_AFTER: Duration = Duration::from_millis(900);

@@ -127,7 +127,8 @@ impl Links {
     }
 }
 
-/// Binds the previous port if it is free. `SO_REUSEADDR` lets this succeed while a killed process's connections linger.
+/// Binds the previous port if it is free. `SO_REUSEADDR` lets this succeed while a killed process's
+/// connections linger.
 async fn listen(port: u16) -> io::Result<TcpListener> {
     let bind = |port| {
         let socket = TcpSocket::new_v4()?;
@@ -138,8 +139,8 @@ async fn listen(port: u16) -> io::Result<TcpListener> {
     if port == 0 { bind(0) } else { bind(port).or_else(|_| bind(0)) }
 }
 
-/// Sends a report. Errors are ignored, because the end of standard input already signals that the supervisor has
-/// exited.
+/// Sends a report. Errors are ignored, because the end of standard input already signals that the supervisor
+/// has exited.
 fn tell(report: &Report) {
     let mut out = io::stdout().lock();
     let _ = writeln!(out, "{}", report.to_line()).and_then(|()| out.flush());
@@ -148,8 +149,8 @@ fn tell(report: &Report) {
 /// The supervisor's commands. The channel closes with standard input, when the supervisor exits.
 fn orders() -> io::Result<mpsc::Receiver<Order>> {
     let (sender, orders) = mpsc::channel(64);
-    // Use a dedicated thread, because a read of standard input can be neither awaited nor cancelled. It does not delay
-    // the process's exit.
+    // Use a dedicated thread, because a read of standard input can be neither awaited nor cancelled. It does
+    // not delay the process's exit.
     thread::Builder::new().name("orders".to_owned()).spawn(move || {
         for line in io::stdin().lock().lines() {
             let Ok(line) = line else { return };

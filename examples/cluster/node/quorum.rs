@@ -45,7 +45,8 @@ pub(super) async fn start(
     config.start = if options.found { Start::Found } else { Start::Join };
     // A small cluster can afford frequent anti-entropy, so a restarted node catches up quickly.
     config.anti_entropy = Some(AntiEntropy { every: Duration::from_secs(1), ..AntiEntropy::default() });
-    // Suspected nodes are not waited for. A request that needs one is refused immediately, and nothing is sent.
+    // Suspected nodes are not waited for. A request that needs one is refused immediately, and nothing is
+    // sent.
     let others = (1..=options.nodes).filter(|node| *node != options.id).map(NodeId::new);
     let reach = Reach::watch(transport.clone(), others)?;
     let (storage, hints) = open(directory).await?;

@@ -107,8 +107,8 @@ impl Session {
         let mut rest = args.get(2..).unwrap_or_default();
         while let [option, tail @ ..] = rest {
             rest = match tail {
-                // There are no passwords. As in Redis, the default user is accepted with any, and other users are
-                // rejected.
+                // There are no passwords. As in Redis, the default user is accepted with any, and other users
+                // are rejected.
                 [user, _, tail @ ..] if option.eq_ignore_ascii_case(b"auth") => {
                     if &user[..] != b"default" {
                         return error("WRONGPASS invalid username-password pair or user is disabled.");
@@ -222,8 +222,8 @@ fn command(args: &[Bytes]) -> Tokens {
     }
 }
 
-/// Name, arity, flags, first key, last key and step, followed by Redis 7's categories, tips, key specifications and
-/// subcommands, which are empty.
+/// Name, arity, flags, first key, last key and step, followed by Redis 7's categories, tips, key
+/// specifications and subcommands, which are empty.
 fn described(specs: impl Iterator<Item = Option<&'static Spec>>, count: usize) -> Tokens {
     let mut tokens = vec![Token::Array(count)];
     for spec in specs {

@@ -24,10 +24,11 @@ use crate::store::{Answer, Batch, Found, Obstacle, Op, READ_BYTES_MAX, Refused, 
 
 /// Serves one client. Requests take effect and are answered in order.
 ///
-/// Buffered requests are processed in groups: consecutive writes become one log command, and consecutive reads one
-/// linearizable read. So a pipeline costs one consensus round per switch between writing and reading, not one per
-/// request. A group starts only when the previous one is answered, so a read sees the earlier writes and no write
-/// overtakes a failed one. Meanwhile further requests wait in the socket, which gives the client backpressure.
+/// Buffered requests are processed in groups: consecutive writes become one log command, and consecutive
+/// reads one linearizable read. So a pipeline costs one consensus round per switch between writing and
+/// reading, not one per request. A group starts only when the previous one is answered, so a read sees the
+/// earlier writes and no write overtakes a failed one. Meanwhile further requests wait in the socket, which
+/// gives the client backpressure.
 pub(super) struct Connection<B> {
     stream: TcpStream,
     shared: Arc<Shared<B>>,
@@ -43,8 +44,8 @@ impl<B: Backend> Connection<B> {
         Self { stream, shared, session, parser: Parser::default(), input, output }
     }
 
-    /// Serves until the client disconnects, violates the protocol or stops reading, or until `closing` turns true
-    /// between two groups.
+    /// Serves until the client disconnects, violates the protocol or stops reading, or until `closing` turns
+    /// true between two groups.
     pub(super) async fn run(mut self, mut closing: watch::Receiver<bool>) -> io::Result<()> {
         loop {
             let flow = self.serve().await?;
@@ -321,8 +322,8 @@ fn discarded(why: &str) -> Token {
     Token::Error(format!("EXECABORT Transaction discarded because of: {why}").into())
 }
 
-/// The error code tells the client what to do: after TRYAGAIN and CLUSTERDOWN it may retry, and after UNKNOWN only if
-/// the request is idempotent.
+/// The error code tells the client what to do: after TRYAGAIN and CLUSTERDOWN it may retry, and after UNKNOWN
+/// only if the request is idempotent.
 fn refusal(what: &str, refused: &Refused) -> Token {
     let code = match refused.obstacle {
         _ if refused.outcome == Outcome::Unknown => {

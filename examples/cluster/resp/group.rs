@@ -78,7 +78,8 @@ impl Group {
 
 /// The maximum number of requests in a group.
 const GROUP_REQUESTS_MAX: usize = 1024;
-/// The maximum bytes of a group's requests, and of its writes in one log command, unless a single request is larger.
+/// The maximum bytes of a group's requests, and of its writes in one log command, unless a single request is
+/// larger.
 const GROUP_BYTES_MAX: usize = 128 << 10;
 /// The memory overhead of an argument.
 const ARG_BYTES: usize = 32;

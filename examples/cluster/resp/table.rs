@@ -68,7 +68,8 @@ pub(super) struct Spec {
 
 /// Makes a request of the arguments, of which the first names the command.
 ///
-/// Fails for an unknown command, a wrong number of arguments or an oversized write. These abort a transaction.
+/// Fails for an unknown command, a wrong number of arguments or an oversized write. These abort a
+/// transaction.
 pub(super) fn request(args: Vec<Bytes>) -> Result<Request, ErrorText> {
     let Some(spec) = args.first().and_then(|name| find(name)) else { return Err(unknown(&args)) };
     let count = args.len() as i64;

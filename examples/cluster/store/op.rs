@@ -79,7 +79,8 @@ impl Op {
         }
     }
 
-    /// Its equivalent for a store in which no key expires, if it has one. Release 0.1.0 can decode the result.
+    /// Its equivalent for a store in which no key expires, if it has one. Release 0.1.0 can decode the
+    /// result.
     pub fn without_expiry(self) -> Option<Self> {
         match self {
             Self::Set { key, value, condition, previous, expiry: Expiry::Never | Expiry::Keep } => {

@@ -85,7 +85,8 @@ pub(super) fn start(recipe: &Recipe, start: u32, events: mpsc::Sender<Event>) ->
     command.arg("--refuse-after").arg(recipe.refuse_after.as_millis().to_string());
     command.args(recipe.found.then_some("--found")).args(recipe.faulty.then_some("--faulty"));
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-    // Leave the terminal's process group, so that Ctrl-C reaches only the supervisor, which stops the nodes gracefully.
+    // Leave the terminal's process group, so that Ctrl-C reaches only the supervisor, which stops the nodes
+    // gracefully.
     command.process_group(0);
     let mut child = command.spawn()?;
     let missing = || io::Error::other("cannot open a pipe to the node process");
@@ -150,7 +151,8 @@ impl Keeper {
         }
     }
 
-    /// A command is dropped if the process does not read it within a second. Such a process is killed eventually.
+    /// A command is dropped if the process does not read it within a second. Such a process is killed
+    /// eventually.
     async fn tell(&mut self, order: &Order) {
         if let Some(stdin) = &mut self.stdin {
             let line = order.to_line() + "\n";

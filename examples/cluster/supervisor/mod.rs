@@ -274,7 +274,8 @@ mod tests {
         }
     }
 
-    /// A program that reports that it serves and leads, and exits on a command or when its standard input closes.
+    /// A program that reports that it serves and leads, and exits on a command or when its standard input
+    /// closes.
     fn idler(directory: &Path) -> PathBuf {
         let program = directory.join("idler");
         // Through a shell: while this process writes the file itself, its children may hold it open and so

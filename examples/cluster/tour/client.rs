@@ -21,7 +21,8 @@ pub(crate) async fn connect(address: SocketAddr, resp3: bool) -> RedisResult<Mul
     client.get_multiplexed_async_connection_with_config(&config).await
 }
 
-/// The outcome of a failed write. An error reply gives it by its code, and any other failure leaves it unknown.
+/// The outcome of a failed write. An error reply gives it by its code, and any other failure leaves it
+/// unknown.
 pub(crate) fn outcome(error: &RedisError) -> Outcome {
     match error.kind() {
         ErrorKind::Server(_) | ErrorKind::Extension if error.code() != Some("UNKNOWN") => Outcome::NotDone,

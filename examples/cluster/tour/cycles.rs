@@ -102,8 +102,8 @@ fn list(nodes: &[u64]) -> String {
 /// during one.
 const LIVE_MIN: Duration = Duration::from_millis(50);
 const LIVE_MAX: Duration = Duration::from_millis(900);
-/// The probability of pausing a node instead of killing it, in millionths, and the pause's length. Some pauses outlast
-/// failure detection.
+/// The probability of pausing a node instead of killing it, in millionths, and the pause's length. Some
+/// pauses outlast failure detection.
 const HALT_MILLIONTHS: u32 = 300_000;
 const HALT_MIN: Duration = Duration::from_millis(50);
 const HALT_MAX: Duration = Duration::from_secs(3);

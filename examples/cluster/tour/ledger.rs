@@ -27,8 +27,8 @@ pub(super) struct Ledger {
 struct Passes {
     // The last that was acknowledged.
     acknowledged: Option<u64>,
-    // The passes with an unknown outcome. Such a write may still be in flight when a later one is acknowledged, so it
-    // stays possible.
+    // The passes with an unknown outcome. Such a write may still be in flight when a later one is
+    // acknowledged, so it stays possible.
     unknown: Vec<u64>,
 }
 
@@ -91,8 +91,8 @@ impl Ledger {
     }
 }
 
-/// The value that a pass writes. It includes the run and the pass, so that a lost write cannot be masked by an earlier
-/// one.
+/// The value that a pass writes. It includes the run and the pass, so that a lost write cannot be masked by
+/// an earlier one.
 pub(super) fn marked(item: &Item, run: &str, pass: u64) -> Vec<u8> {
     let mut value = item.value.clone();
     value.extend_from_slice(format!(" run={run} pass={pass}").as_bytes());

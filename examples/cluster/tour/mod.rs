@@ -106,8 +106,8 @@ async fn caught_up(cluster: &Cluster) -> Result<Vec<(u64, SocketAddr)>, TourErro
     Ok(nodes)
 }
 
-/// Verifies all acknowledged writes. A leaderless node catches up with a delay, and at level ONE it may be the one that
-/// answers, so missing writes are checked again.
+/// Verifies all acknowledged writes. A leaderless node catches up with a delay, and at level ONE it may be
+/// the one that answers, so missing writes are checked again.
 async fn verdict(
     cluster: &Cluster,
     loaded: &Loaded,

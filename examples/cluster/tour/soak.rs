@@ -1,5 +1,5 @@
-//! The quorum store's soak test: kills, pauses, removes and adds nodes, checks the client history and compares replica
-//! files.
+//! The quorum store's soak test: kills, pauses, removes and adds nodes, checks the client history and
+//! compares replica files.
 
 mod clients;
 mod copies;
@@ -212,7 +212,8 @@ fn objection(history: &History) -> Option<String> {
     }
 }
 
-/// Why a passing run proves too little: a store that refuses everything loses nothing, and empty files are equal.
+/// Why a passing run proves too little: a store that refuses everything loses nothing, and empty files are
+/// equal.
 fn gap(history: &History, compared: usize) -> Option<String> {
     let found = history.operations().iter().filter(|read| matches!(read.output(), Some(Value::Int(_))));
     let (at_last, under_load): (Vec<_>, Vec<_>) = found.partition(|read| read.process == LAST_READER);

@@ -41,7 +41,8 @@ pub(crate) enum Payload {
     /// The client waits for 100, which hyper sends when the body is first read.
     Expected(Relay),
     Buffered(Bytes),
-    /// It can be sent only once. The channel closes when hyper has finished with it, and says whether it was complete.
+    /// It can be sent only once. The channel closes when hyper has finished with it, and says whether it was
+    /// complete.
     Streamed(Option<Body>, watch::Receiver<bool>),
 }
 
@@ -131,7 +132,8 @@ impl Forward {
         }
     }
 
-    /// Sends it to one backend. If a pooled connection is closed before it takes the request, a new one is opened.
+    /// Sends it to one backend. If a pooled connection is closed before it takes the request, a new one is
+    /// opened.
     pub(crate) async fn send(
         &mut self,
         pool: &Pool,
@@ -236,7 +238,8 @@ impl Forward {
         (request, deferred)
     }
 
-    /// Lets the backend decide on an expected body (RFC 9110, section 10.1.1). Returns its response, if that came first.
+    /// Lets the backend decide on an expected body (RFC 9110, section 10.1.1). Returns its response, if that
+    /// came first.
     async fn negotiate<E>(
         &mut self,
         response: Pin<&mut impl Future<Output = Result<Response<Incoming>, E>>>,

@@ -5,7 +5,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::exchange::Failed;
 
-/// An upstream's latest failed requests, newest first. One faulty URL can open the breaker, but must not cut off others.
+/// An upstream's latest failed requests, newest first. One faulty URL can open the breaker, but must not cut
+/// off others.
 #[derive(Default)]
 pub(crate) struct RecentFailures(Mutex<VecDeque<FailedRequest>>);
 

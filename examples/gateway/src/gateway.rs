@@ -63,7 +63,8 @@ impl Gateway {
         Self::build(config, None)
     }
 
-    /// From a `previous` gateway, it keeps the metrics, and the load shedder and upstreams whose settings are the same.
+    /// From a `previous` gateway, it keeps the metrics, and the load shedder and upstreams whose settings are
+    /// the same.
     pub(crate) fn build(config: &Config, previous: Option<&Self>) -> Result<Arc<Self>, ConfigError> {
         check_timeout("idle_timeout", config.idle_timeout)?;
         check_timeout("drain_timeout", config.drain_timeout)?;
@@ -142,7 +143,8 @@ impl Gateway {
         Self::serve_current(Arc::new(ArcSwap::new(self.clone())), address).await
     }
 
-    /// Serves `/metrics` and `/ready` on `address`. The gateway is ready if each upstream has a healthy backend.
+    /// Serves `/metrics` and `/ready` on `address`. The gateway is ready if each upstream has a healthy
+    /// backend.
     pub async fn serve_admin(self: &Arc<Self>, address: SocketAddr) -> io::Result<Server> {
         Self::serve_current_admin(Arc::new(ArcSwap::new(self.clone())), address).await
     }

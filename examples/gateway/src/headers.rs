@@ -51,9 +51,11 @@ pub(crate) fn expects_continue(headers: &HeaderMap) -> bool {
     tokens(headers, &EXPECT).any(|token| token.eq_ignore_ascii_case(b"100-continue"))
 }
 
-/// Turns the head of a client's request into the head of a request to a backend. Returns what `Connection` named.
+/// Turns the head of a client's request into the head of a request to a backend. Returns what `Connection`
+/// named.
 ///
-/// `is_trusted` says whether the peer is a trusted proxy, which knows the scheme and host that the client used.
+/// `is_trusted` says whether the peer is a trusted proxy, which knows the scheme and host that the client
+/// used.
 pub(crate) fn prepare_request(
     request: &mut Parts,
     host: &Host,
@@ -95,7 +97,8 @@ pub(crate) fn prepare_request(
     named
 }
 
-/// Turns the head of a backend's response into the head of a response to a client. Returns what `Connection` named.
+/// Turns the head of a backend's response into the head of a response to a client. Returns what `Connection`
+/// named.
 pub(crate) fn prepare_response(
     response: &mut http::response::Parts,
 ) -> Result<Vec<HeaderName>, &'static str> {
@@ -105,7 +108,8 @@ pub(crate) fn prepare_response(
     }
     response.version = Version::HTTP_11;
     let named = remove_hop_by_hop(headers);
-    // RFC 9110, section 8.6. hyper accepts a list of equal lengths, and any value if the response has no body.
+    // RFC 9110, section 8.6. hyper accepts a list of equal lengths, and any value if the response has no
+    // body.
     if headers
         .get_all(CONTENT_LENGTH)
         .iter()
@@ -122,7 +126,8 @@ pub(crate) fn prepare_response(
     Ok(named)
 }
 
-/// Removes the headers that describe one connection, including those that `Connection` names. Returns the latter.
+/// Removes the headers that describe one connection, including those that `Connection` names. Returns the
+/// latter.
 pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) -> Vec<HeaderName> {
     // Most messages have none, and a scan is cheaper than a lookup of each.
     if !headers.keys().any(|name| HOP_BY_HOP.contains(name)) {
@@ -139,7 +144,8 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) -> Vec<HeaderName> {
     named
 }
 
-/// Removes the fields that would do harm if a recipient merged them into the headers (RFC 9110, section 6.5.1).
+/// Removes the fields that would do harm if a recipient merged them into the headers (RFC 9110, section
+/// 6.5.1).
 pub(crate) fn remove_forbidden_trailers(trailers: &mut HeaderMap) {
     for name in HOP_BY_HOP.iter().chain(&NOT_IN_TRAILERS) {
         trailers.remove(name);

@@ -1,7 +1,8 @@
 //! An API gateway on hyper, built from `quorate-balance` and `quorate-resilience`. `README.md` is its manual.
 //!
-//! A request passes through `server`, `gateway` (rate limit and load shedding), `routes`, `headers` and `upstream`
-//! (circuit breaker, load balancer and retries) to `exchange`, which sends it on a connection from `pool`.
+//! A request passes through `server`, `gateway` (rate limit and load shedding), `routes`, `headers` and
+//! `upstream` (circuit breaker, load balancer and retries) to `exchange`, which sends it on a connection from
+//! `pool`.
 
 #![warn(deprecated_in_future)]
 

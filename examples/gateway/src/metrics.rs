@@ -81,7 +81,8 @@ impl Metrics {
         series.latency.get_or_init(|| self.latency.with_label_values(&[route])).observe(took.as_secs_f64());
     }
 
-    /// Returns the text exposition format. Gauges are read afresh, so removed backends leave no series behind.
+    /// Returns the text exposition format. Gauges are read afresh, so removed backends leave no series
+    /// behind.
     pub(crate) fn render(&self, upstreams: &BTreeMap<String, Arc<Upstream>>) -> Result<String> {
         let gauge = |name, help, labels| IntGaugeVec::new(Opts::new(name, help), labels);
         let healthy =

@@ -37,7 +37,8 @@ impl Pool {
         Self { address, idle: Mutex::default(), log: Mutex::default() }
     }
 
-    /// Takes the most recently used connection that is still open. It may wait for `limit` until that is ready.
+    /// Takes the most recently used connection that is still open. It may wait for `limit` until that is
+    /// ready.
     pub(crate) async fn take(&self, limit: Duration) -> Option<Connection> {
         loop {
             let (mut connection, used) = self.idle().pop_back()?;
@@ -113,6 +114,7 @@ pub async fn fetch(address: SocketAddr, mut request: Request<Body>) -> Result<Re
     Ok(sender.send_request(request.map(|body| Outgoing::new(body, Some(&outbox)))).await?)
 }
 
-/// Shorter than common servers' keep-alive timeouts, so that a request is not sent just as the backend closes.
+/// Shorter than common servers' keep-alive timeouts, so that a request is not sent just as the backend
+/// closes.
 const KEEP_ALIVE: Duration = Duration::from_secs(4);
 const IDLE_MAX: usize = 1_024;

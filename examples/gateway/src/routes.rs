@@ -99,7 +99,8 @@ impl Route {
     }
 }
 
-/// Returns the first route that matches. It is an error if a backend might read the path as that of an earlier route.
+/// Returns the first route that matches. It is an error if a backend might read the path as that of an
+/// earlier route.
 pub(crate) fn find<'a>(
     routes: &'a [Route],
     host: &Host,

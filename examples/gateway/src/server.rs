@@ -63,7 +63,8 @@ impl Server {
         Self::with_interim(address, limits, move |request, peer, _| handler(request, peer)).await
     }
 
-    /// Like [`start`](Self::start), for a handler that sends 1xx responses. An HTTP/1.0 client cannot get any.
+    /// Like [`start`](Self::start), for a handler that sends 1xx responses. An HTTP/1.0 client cannot get
+    /// any.
     pub(crate) async fn with_interim<H, F>(
         address: SocketAddr,
         limits: Limits,
@@ -199,8 +200,8 @@ async fn finish(
     Ok(response.map(|body| Outgoing::new(body, is_current.then_some(&outbox))))
 }
 
-/// Discards what the client still sends. A close would answer it with a reset, which can destroy the response before
-/// the client has read it (RFC 9112, section 9.6).
+/// Discards what the client still sends. A close would answer it with a reset, which can destroy the response
+/// before the client has read it (RFC 9112, section 9.6).
 async fn linger(mut wire: Wire) {
     let mut buffer = Vec::new();
     let discard = async {

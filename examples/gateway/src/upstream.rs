@@ -147,7 +147,8 @@ impl Upstream {
         let result = self.retry(request).await;
         let (path, now) = (request.head.uri.path(), clock.now());
         match &result {
-            // A client's broken upload says nothing about the service. An answer such as 404 shows that it works.
+            // A client's broken upload says nothing about the service. An answer such as 404 shows that it
+            // works.
             Err(Failed::Client) => permit.map(BreakerPermit::ignore),
             Ok(_) => {
                 if now.since(start) >= self.config.breaker.slow_after {
@@ -187,7 +188,8 @@ impl Upstream {
         }
     }
 
-    /// Sends the request, and hedges it while it is slow. It fails when no open attempt is left that could succeed.
+    /// Sends the request, and hedges it while it is slow. It fails when no open attempt is left that could
+    /// succeed.
     async fn race(
         &self,
         retries: &mut Retries<'_, Pool>,
@@ -252,7 +254,8 @@ impl Upstream {
         }
     }
 
-    /// Sends the request to one backend. Without a `timeout`, it may wait for the response head until the call's `end`.
+    /// Sends the request to one backend. Without a `timeout`, it may wait for the response head until the
+    /// call's `end`.
     async fn attempt(
         &self,
         id: AttemptId,
@@ -321,7 +324,8 @@ impl Upstream {
         })
     }
 
-    /// Keeps the request in flight until its response has been read, and counts a broken response as a failure.
+    /// Keeps the request in flight until its response has been read, and counts a broken response as a
+    /// failure.
     fn relay(&self, body: Relay, mut pick: Pick<Pool>, exchange: Exchange) -> Body {
         let name = self.name.clone();
         let on_end = move |end: BodyEnd<'_>| match end {

@@ -14,7 +14,8 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// Returns the host that a request is for, unless that is missing, invalid or ambiguous (RFC 9112, section 3.2).
+    /// Returns the host that a request is for, unless that is missing, invalid or ambiguous (RFC 9112,
+    /// section 3.2).
     pub(crate) fn of(request: &Parts) -> Option<Self> {
         let mut lines = request.headers.get_all(HOST).into_iter();
         let header = match (lines.next(), lines.next()) {
@@ -59,7 +60,8 @@ pub(crate) struct Path<'a> {
     pub(crate) normal: Cow<'a, [u8]>,
     /// With encoded slashes and backslashes as slashes, and without `;parameters` or empty segments.
     lenient: Option<Vec<u8>>,
-    /// Whether `lenient` stops at a parameter that contains such a slash. Servers differ on where that one ends.
+    /// Whether `lenient` stops at a parameter that contains such a slash. Servers differ on where that one
+    /// ends.
     is_cut: bool,
 }
 

@@ -98,8 +98,8 @@ impl Wire {
 
     /// Fails if the client that awaits a response has gone, which cancels its request.
     ///
-    /// A closed and a half-closed socket (RFC 9112, section 9.6) look alike until the closed one answers data with a
-    /// reset. Every response starts with `H`, so that byte can be sent early.
+    /// A closed and a half-closed socket (RFC 9112, section 9.6) look alike until the closed one answers data
+    /// with a reset. Every response starts with `H`, so that byte can be sent early.
     fn check_client(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if self.stream.get_ref().poll_peek(cx, &mut ReadBuf::new(&mut [0]))? != Poll::Ready(0) {
             return Ok(());

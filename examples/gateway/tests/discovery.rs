@@ -75,8 +75,8 @@ async fn killed_services_leave<P: Provider>(
     }
     until(async || listed(admin).await.len() == 4).await;
 
-    // A busy machine can delay any process, so the registry's own clock times the limit: a marker with a lease of
-    // `LIMIT`, which is never renewed, must not leave the gateway before the killed service.
+    // A busy machine can delay any process, so the registry's own clock times the limit: a marker with a
+    // lease of `LIMIT`, which is never renewed, must not leave the gateway before the killed service.
     let leaves = async |when: &str, client: &P, killed: SocketAddr, others: usize| {
         let (marker, mut was_listed) = (answering(200, "").await, false);
         let lease = Lease::new("users", Instance::new("marker", marker.address()), LIMIT).unwrap();

@@ -92,7 +92,8 @@ async fn a_path_is_forwarded_unchanged_unless_a_backend_could_read_it_as_another
         assert_eq!(gateway.get(path).await.status(), 400, "{path}");
     }
 
-    // Whichever steps a backend takes, in any order, the open route gets no path that it reads as a guarded one.
+    // Whichever steps a backend takes, in any order, the open route gets no path that it reads as a guarded
+    // one.
     let steps: [fn(&str) -> String; 6] = [
         |path| path.replace("%2F", "/"),
         |path| path.replace("%5C", "\\").replace("%3B", ";").replace("%61", "a"),

@@ -157,8 +157,8 @@ async fn disturb_backends(policy: &str) {
     for address in addresses {
         backends.push(Process::users(address).await);
     }
-    // Only one backend may be ejected. So while two fail, round robin sends half of the requests to a failing one, which
-    // is more than the default retry budget pays for.
+    // Only one backend may be ejected. So while two fail, round robin sends half of the requests to a failing
+    // one, which is more than the default retry budget pays for.
     let keys = format!(
         "policy = '{policy}'\ntimeout = '1s'\nretry_budget = {{ percent = 100 }}\n\
          health_path = '/health'\nchecks = {{ every = '200ms' }}"
@@ -186,8 +186,9 @@ async fn disturb_backends(policy: &str) {
         })
         .await;
     };
-    // A request that outlived its round could meet each backend while that backend fails, and would rightly fail. So a
-    // round begins when the requests of the last round have ended. That is sooner than any check notices a recovery.
+    // A request that outlived its round could meet each backend while that backend fails, and would rightly
+    // fail. So a round begins when the requests of the last round have ended. That is sooner than any check
+    // notices a recovery.
     let begin_round = async || {
         signal(&wrk, "STOP").await;
         until(async || requests_in_flight(admin).await == 0).await;
@@ -209,7 +210,8 @@ async fn disturb_backends(policy: &str) {
     let after_kills = metric(admin, "gateway_retries_total").await;
     assert!(after_kills > 0.0, "no request was affected");
 
-    // Each backend is the only one that works once. The others pass their checks, and fail each request at once.
+    // Each backend is the only one that works once. The others pass their checks, and fail each request at
+    // once.
     for survivor in 0..3 {
         begin_round().await;
         let mut failing = Vec::new();

@@ -1,8 +1,9 @@
-//! An order service with two read models and a payment worker, built from `quorate-cqrs` and `quorate-messaging`.
-//! `README.md` is its manual.
+//! An order service with two read models and a payment worker, built from `quorate-cqrs` and
+//! `quorate-messaging`. `README.md` is its manual.
 //!
-//! The application is `order`, `service`, `views` and `payments`. It is the same on embedded `storage`, on `nats` and
-//! on `postgres`. `roles` runs its parts in a process, `tour` kills those processes under load, and `audit` checks the result.
+//! The application is `order`, `service`, `views` and `payments`. It is the same on embedded `storage`, on
+//! `nats` and on `postgres`. `roles` runs its parts in a process, `tour` kills those processes under load,
+//! and `audit` checks the result.
 
 #![warn(deprecated_in_future)]
 

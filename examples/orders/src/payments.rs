@@ -46,7 +46,8 @@ pub(crate) async fn run(
     Ok(worker.await?)
 }
 
-/// Makes two changes in two stores. Each skips a message that it has seen, so a crash between them is harmless.
+/// Makes two changes in two stores. Each skips a message that it has seen, so a crash between them is
+/// harmless.
 async fn charge(inbox: &Inbox, orders: &Repository<Order>, message: Message<Charge>) -> Result {
     let (id, Charge { order, cents }) = (message.id.ok_or("the message has no ID")?, message.body);
     let row = (order.clone(), cents);

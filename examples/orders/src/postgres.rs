@@ -26,7 +26,8 @@ pub(crate) async fn drop_schema(url: &str, name: &str) -> Result {
 
 #[cfg(feature = "postgres")]
 fn pool(url: &str) -> Result<PgPool> {
-    // `Postgres::open` waits for a server that is restarting. The URL may have a password, so the error leaves it out.
+    // `Postgres::open` waits for a server that is restarting. The URL may have a password, so the error
+    // leaves it out.
     Ok(PgPool::connect_lazy(url).map_err(|error| format!("`--postgres` is not a valid URL: {error}"))?)
 }
 

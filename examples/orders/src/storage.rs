@@ -15,11 +15,13 @@ use crate::payments::Charge;
 
 #[derive(clap::Args)]
 pub(crate) struct Storage {
-    /// Keep the data in this directory. Default: a temporary one, with temporary streams or tables on the server.
+    /// Keep the data in this directory. Default: a temporary one, with temporary streams or tables on the
+    /// server.
     #[arg(long, global = true, value_name = "DIRECTORY")]
     pub(crate) data: Option<PathBuf>,
 
-    /// Keep events and messages on NATS JetStream, with a process for each role. Separate several URLs with commas.
+    /// Keep events and messages on NATS JetStream, with a process for each role. Separate several URLs with
+    /// commas.
     #[arg(long, global = true, value_name = "URL")]
     pub(crate) nats: Option<String>,
 
@@ -43,7 +45,8 @@ impl Storage {
             (Some(urls), _) => crate::nats::open(urls, &self.name).await?,
             (_, Some(url)) => crate::postgres::open(url, &self.name).await?,
         };
-        // A killed worker's messages come back quickly, and no number of kills sends one to the dead-letter queue.
+        // A killed worker's messages come back quickly, and no number of kills sends one to the dead-letter
+        // queue.
         let mut delivery = GroupConfig::default();
         delivery.visibility_timeout = Duration::from_secs(2);
         delivery.deliveries_max = u32::MAX;

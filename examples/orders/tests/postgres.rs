@@ -1,4 +1,5 @@
-//! The example on PostgreSQL: `cargo test -p quorate-example-orders --features postgres -- --ignored postgres::`
+//! The example on PostgreSQL:
+//! `cargo test -p quorate-example-orders --features postgres -- --ignored postgres::`
 
 use std::process::Stdio;
 

@@ -64,7 +64,8 @@ impl Client {
         Ok(())
     }
 
-    /// Reads the entries from `start` up to `end`, across ranges. Each page is linearizable, but the whole is no snapshot.
+    /// Reads the entries from `start` up to `end`, across ranges. Each page is linearizable, but the whole is
+    /// no snapshot.
     pub async fn scan(&self, start: Bytes, end: Option<Bytes>) -> Result<Vec<Entry>, Error> {
         let (mut entries, mut next) = (Vec::new(), Some(start));
         while let Some(start) = next {

@@ -50,8 +50,8 @@ pub(crate) struct Arguments {
     exit_with_stdin: bool,
 }
 
-/// Settings that react within a second, for a demonstration. Ranges split above `range_bytes`, and merge at a quarter of
-/// that.
+/// Settings that react within a second, for a demonstration. Ranges split above `range_bytes`, and merge at a
+/// quarter of that.
 pub fn config(node: u64, mut seed: Seed, range_bytes: u64, dead_after: Duration) -> Config {
     let second = Duration::from_secs(1);
     seed.interval = second / 5;

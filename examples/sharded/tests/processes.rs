@@ -24,7 +24,8 @@ async fn nothing_is_lost_when_nodes_are_killed_in_the_middle_of_moves() -> Resul
         kill_during_a_move(&mut processes, &client, 4).await?;
         processes.start(4).await?;
         client.wait(PATIENCE, |status| status.nodes[3].replicas >= 6).await?;
-        // The source is not restarted. It is node 1, which has been the coordinator since it bootstrapped the cluster.
+        // The source is not restarted. It is node 1, which has been the coordinator since it bootstrapped the
+        // cluster.
         let drain = async { Ok(client.0.drain(1).await?) };
         timeout(PATIENCE, async { tokio::try_join!(drain, kill_during_a_move(&mut processes, &client, 1)) })
             .await?

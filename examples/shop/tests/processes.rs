@@ -84,7 +84,8 @@ async fn assert_shipped(shop: &Deployment, node: usize, orders: &[String]) {
     }
 }
 
-/// All processes append to one log. If two jobs overlapped, a line with the older token would follow one with the newer.
+/// All processes append to one log. If two jobs overlapped, a line with the older token would follow one with
+/// the newer.
 fn assert_one_job_at_a_time(log: &str) {
     let mut holders = BTreeMap::new();
     let mut newest = 0;

@@ -1,4 +1,5 @@
-//! The routes and the job, on a cluster in this process. They open no socket, and run on Tokio's paused clock.
+//! The routes and the job, on a cluster in this process. They open no socket, and run on Tokio's paused
+//! clock.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Serves the account, with one line for each request and answer. Events go to standard error.
 //!
-//! The arguments are the node's ID, its directory and the addresses of nodes 1, 2 and so on. The program prints its
-//! client address, and shuts down at the end of standard input.
+//! The arguments are the node's ID, its directory and the addresses of nodes 1, 2 and so on. The program
+//! prints its client address, and shuts down at the end of standard input.
 
 use std::sync::Arc;
 use std::time::Duration;

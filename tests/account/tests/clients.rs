@@ -89,8 +89,8 @@ impl Clients {
         patiently("progress", receipts.wait_for(|receipts| receipts.len() >= goal)).await.unwrap();
     }
 
-    /// Ends the load, and returns the number of commands and the balance. A command that was lost, repeated or misread
-    /// would break the sequence of numbers or of balances.
+    /// Ends the load, and returns the number of commands and the balance. A command that was lost, repeated
+    /// or misread would break the sequence of numbers or of balances.
     pub(crate) async fn check(&self, load: JoinSet<()>) -> (i64, i64) {
         self.is_ending.store(true, Ordering::Relaxed);
         load.join_all().await;

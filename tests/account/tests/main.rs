@@ -1,4 +1,5 @@
-//! A cluster written by a release is upgraded under load, and then its application gains a field and a command.
+//! A cluster written by a release is upgraded under load, and then its application gains a field and a
+//! command.
 
 // Reserving a port for another process relies on the Linux meaning of SO_REUSEADDR.
 #![cfg(target_os = "linux")]
@@ -77,7 +78,8 @@ async fn a_failed_upgrade_a_rollback_and_a_good_upgrade_lose_nothing() {
     }
 }
 
-/// `upgrade_quorate` gets the released program. It leaves node 1 stopped, and the others on the current crates.
+/// `upgrade_quorate` gets the released program. It leaves node 1 stopped, and the others on the current
+/// crates.
 async fn upgrade_under_load(upgrade_quorate: impl AsyncFnOnce(&mut Cluster, &str)) {
     let released = std::env::var("QUORATE_RELEASED_ACCOUNT").expect("`.ci/run upgrade` sets the variable");
     let mut cluster = Cluster::new();

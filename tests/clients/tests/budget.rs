@@ -1,4 +1,5 @@
-//! Which repeats are charged to the retry budget: those of a request that reached a server, and all in an outage.
+//! Which repeats are charged to the retry budget: those of a request that reached a server, and all in an
+//! outage.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! One table of cases for the balanced client, `ClientLayer` around `Balance`, and the gateway.
 //!
-//! The first two run with hyper, reqwest and tonic, in plain text and over TLS. The gateway has only plain HTTP/1.1.
+//! The first two run with hyper, reqwest and tonic, in plain text and over TLS. The gateway has only plain
+//! HTTP/1.1.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -70,7 +71,8 @@ enum Middleware {
     None,
     /// It awaits something before it calls a `Balance::new`.
     Async,
-    /// It calls a `Balance::http` in another task. reqwest hides its requests' extensions, and so gets `Async`.
+    /// It calls a `Balance::http` in another task. reqwest hides its requests' extensions, and so gets
+    /// `Async`.
     Spawning,
 }
 

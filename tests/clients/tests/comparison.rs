@@ -1,4 +1,5 @@
-//! Each scenario runs with plain hyper and reqwest, and with each of our clients around them. Ours must do no worse.
+//! Each scenario runs with plain hyper and reqwest, and with each of our clients around them. Ours must do no
+//! worse.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -51,7 +52,8 @@ const AROUND_REQWEST: &[Stack] = &[Stack::ClientExecute, Stack::ClientSend, Stac
 /// Makes one request, and returns whether it got a complete 200 within the limit.
 type Caller = Arc<dyn Fn(Request<Bytes>) -> BoxFuture<'static, bool> + Send + Sync>;
 
-/// `failures` runs the scenario on a new server. The plain client must have none, or the scenario proves nothing.
+/// `failures` runs the scenario on a new server. The plain client must have none, or the scenario proves
+/// nothing.
 async fn compare(plain: Stack, ours: &[Stack], failures: impl AsyncFn(Stack) -> usize) {
     let run = async |stack| {
         let clock = step_clock_later_by(SECOND / 50);
@@ -145,8 +147,8 @@ fn request(method: Method, body: &'static str) -> Request<Bytes> {
     Request::builder().method(method).uri("/").body(body.into()).unwrap()
 }
 
-/// A server that works for `time` on one request, and meanwhile answers any other with `duplicate`. The work stops if its
-/// caller leaves. The first request waits for `queued` before that.
+/// A server that works for `time` on one request, and meanwhile answers any other with `duplicate`. The work
+/// stops if its caller leaves. The first request waits for `queued` before that.
 pub(crate) fn exclusive(queued: Duration, time: Duration, duplicate: u16) -> Router {
     let count = Count::default();
     let key = Arc::new(Semaphore::new(1));
@@ -304,7 +306,8 @@ async fn posts_to_a_server_that_sends_goaway() {
     }
 }
 
-/// Four threads that need 1 s for a request, and finish it even if its caller has left. They stall from second 5 to 20.
+/// Four threads that need 1 s for a request, and finish it even if its caller has left. They stall from
+/// second 5 to 20.
 fn threaded() -> Router {
     let start = Instant::now();
     let threads = Arc::new(Semaphore::new(4));

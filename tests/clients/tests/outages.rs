@@ -49,7 +49,8 @@ async fn no_get_fails_under_load_while_one_backend_works(policy: Policy) {
     for hosts in [&["a0", "b200"][..], &["a0", "b0", "c200"], &["a500", "b503", "c200"]] {
         let mut config = seeded_config(policy);
         if hosts == ["a0", "b0", "c200"] {
-            // Two thirds of the requests reach a frozen server and need a hedge. The default budget allows 290 in the time.
+            // Two thirds of the requests reach a frozen server and need a hedge. The default budget allows
+            // 290 in the time.
             config.budget.percent = 200;
             config.budget.span = Duration::from_secs(60);
         }
@@ -160,7 +161,8 @@ async fn a_server_that_truncates_streams_is_ejected() {
 async fn stale_pooled_connections_are_replaced() {
     // reqwest's pool cannot be replaced, so the eight stale connections cost it an attempt each.
     for (builder, attempts) in [(Client::builder(), 1), (Client::builder().reqwest(reqwest_client()), 9)] {
-        // Each connection serves one request, and closes when the next arrives. The first eight are open together.
+        // Each connection serves one request, and closes when the next arrives. The first eight are open
+        // together.
         let count = Count::default();
         let address = raw(move |mut stream| {
             let count = count.clone();

@@ -184,7 +184,8 @@ fn grpc_subject(is_layer: bool, script: impl Fn(u32) -> After + Send + Sync + 's
     })
 }
 
-/// Makes a call with an `idempotency-key` through a generated client. Under the layer, `is_read` also declares it idempotent.
+/// Makes a call with an `idempotency-key` through a generated client. Under the layer, `is_read` also
+/// declares it idempotent.
 async fn grpc_call(subject: &Subject, is_read: bool) -> Code {
     let mut request = tonic::Request::new(Order { id: 7 });
     request.set_timeout(30 * SECOND);
@@ -239,7 +240,8 @@ async fn a_grpc_read_takes_a_hedges_answer_unless_that_backend_lacks_the_method(
     assert_eq!(grpc_race(true, true, slow, After(0, Code::Unimplemented)).await, Code::Ok);
 }
 
-/// How many hedges an empty bucket pays for after 30 calls, of which each third ends with `code` and the others with `NotFound`.
+/// How many hedges an empty bucket pays for after 30 calls, of which each third ends with `code` and the
+/// others with `NotFound`.
 async fn hedges_after(is_layer: bool, code: Code) -> u32 {
     let next = Arc::new(std::sync::Mutex::new(STUCK));
     let script = next.clone();

@@ -92,7 +92,8 @@ pub(crate) fn reply(Reply(seconds, code): Reply) -> Answer {
 
 #[tokio::test(start_paused = true)]
 async fn a_hedges_answer_wins_or_is_held_as_the_manual_says() {
-    // The hedges start after 10 and 20 s. The last two columns are the second at which the call ends, and its status.
+    // The hedges start after 10 and 20 s. The last two columns are the second at which the call ends, and its
+    // status.
     for (method, replies, end, expected) in [
         (Method::PUT, [STUCK, Reply(1, 204), STUCK], 11, 204),
         (Method::GET, [STUCK, Reply(1, 404), STUCK], 11, 404),

@@ -101,7 +101,8 @@ async fn answer(script: Script, head: Parts, log: Log<Parts>) -> Result<Response
     Ok(response.body(body)?)
 }
 
-/// For tests on a paused clock with real sockets. The clock then moves in small steps, so that I/O wins over timeouts.
+/// For tests on a paused clock with real sockets. The clock then moves in small steps, so that I/O wins over
+/// timeouts.
 pub(crate) fn step_clock() {
     step_clock_later_by(STEP);
 }
@@ -125,7 +126,8 @@ pub(crate) fn connector() -> hyper_rustls::HttpsConnector<HttpConnector> {
     tls::wrap(tcp)
 }
 
-/// Only the connector gets an https URL. If another package turns on tonic's TLS, tonic would want to add its own.
+/// Only the connector gets an https URL. If another package turns on tonic's TLS, tonic would want to add its
+/// own.
 pub(crate) fn channel(url: &str) -> Channel {
     let uri: Uri = url.parse().unwrap();
     let endpoint = Endpoint::from_shared(url.replace("https:", "http:")).unwrap().origin(uri.clone());

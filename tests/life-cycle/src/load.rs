@@ -153,7 +153,8 @@ impl Load {
         drop(entrance.calls.write().await);
     }
 
-    /// Has each key make one call after another for this long, so that calls are in flight when something happens.
+    /// Has each key make one call after another for this long, so that calls are in flight when something
+    /// happens.
     pub fn surge(&self, time: Duration) {
         let mut state = self.lock();
         state.surge_end = Instant::now() + time;
@@ -225,7 +226,8 @@ impl Load {
         }
     }
 
-    /// Waits until each workload has had further writes acknowledged, and then reads each key through each entrance.
+    /// Waits until each workload has had further writes acknowledged, and then reads each key through each
+    /// entrance.
     pub async fn check_all(&self) {
         let before = self.lock().acknowledged.clone();
         let idle = || {
@@ -276,7 +278,8 @@ impl Load {
         self.lock().entrances.clear();
     }
 
-    /// The write and the read each choose an entrance, so most reads go through another node than the write before them.
+    /// The write and the read each choose an entrance, so most reads go through another node than the write
+    /// before them.
     async fn use_key(self, key: Key) {
         loop {
             if let Some(call) = self.next_call(key).await {

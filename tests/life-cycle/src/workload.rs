@@ -17,7 +17,8 @@ pub enum Release {
     Old,
     /// It has other types, one more keyspace and one more service.
     New,
-    /// The new release, with a migration that panics. It affects the whole process, so only the soak test uses it.
+    /// The new release, with a migration that panics. It affects the whole process, so only the soak test
+    /// uses it.
     Broken,
 }
 
@@ -58,7 +59,8 @@ pub(crate) struct Workload {
     /// The service's name, a slash, and what the workload uses.
     pub(crate) name: &'static str,
     pub(crate) writes: Writes,
-    /// Whether a read must also see what an earlier read has seen. Each read must see the acknowledged writes.
+    /// Whether a read must also see what an earlier read has seen. Each read must see the acknowledged
+    /// writes.
     pub(crate) is_linearizable: bool,
 }
 
@@ -91,7 +93,8 @@ pub(crate) trait Target: Send + Sync {
         None
     }
 
-    /// On a canary whose peers all run the old release: makes the calls that this release has changed, and checks their results.
+    /// On a canary whose peers all run the old release: makes the calls that this release has changed, and
+    /// checks their results.
     async fn try_changed_calls(&self) -> Answer<()> {
         Ok(())
     }
@@ -106,7 +109,8 @@ pub(crate) enum Failure {
     },
     /// The target itself has found the answer to be impossible.
     WrongAnswer(String),
-    /// The effect of the write with this sequence number is gone. The service keeps it only in memory, so a fault may lose it.
+    /// The effect of the write with this sequence number is gone. The service keeps it only in memory, so a
+    /// fault may lose it.
     Forgotten(u64),
 }
 

@@ -21,7 +21,8 @@ use quorate_life_cycle::Result;
 
 use crate::world::World;
 
-/// Something that happens to a healthy cluster. It ends when its cause has ended, with as many nodes as at its start.
+/// Something that happens to a healthy cluster. It ends when its cause has ended, with as many nodes as at
+/// its start.
 #[derive(Clone, Copy)]
 pub(crate) struct Event {
     pub(crate) name: &'static str,

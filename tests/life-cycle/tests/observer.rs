@@ -1,4 +1,5 @@
-//! Follows one node's health, as a probe does. It checks that a ready node has its data, and that an unready one says why.
+//! Follows one node's health, as a probe does. It checks that a ready node has its data, and that an unready
+//! one says why.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

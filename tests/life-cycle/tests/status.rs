@@ -1,4 +1,5 @@
-//! Reads the cluster's status on each node, as an operator does. Its verdict must name the cause of each event.
+//! Reads the cluster's status on each node, as an operator does. Its verdict must name the cause of each
+//! event.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -11,7 +12,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::observer::{Cause, Causes};
 
-/// The causes that the status must give during an event. A problem must be the verdict. A warning can follow another finding.
+/// The causes that the status must give during an event. A problem must be the verdict. A warning can follow
+/// another finding.
 fn causes_of(event: &str, release: Release) -> &'static [&'static str] {
     match event {
         // After an upgrade, these only restart nodes.

@@ -178,14 +178,16 @@ impl World {
         sleep(self.rng.duration(time..time + Duration::from_secs(1))).await;
     }
 
-    /// Waits until all nodes are ready, which is all that a deployment's controller waits for. No call may fail from then on.
+    /// Waits until all nodes are ready, which is all that a deployment's controller waits for. No call may
+    /// fail from then on.
     pub(crate) async fn until_ready(&self) -> Result {
         self.cluster.ready().await?;
         self.load.end_fault();
         Ok(())
     }
 
-    /// Waits for full health: all nodes are ready, and a cluster of three or more can do without any one of them.
+    /// Waits for full health: all nodes are ready, and a cluster of three or more can do without any one of
+    /// them.
     pub(crate) async fn settle(&self) -> Result {
         self.until_ready().await?;
         if self.nodes().len() >= 3 {
@@ -209,7 +211,8 @@ impl World {
         self.load.check_canary(&self.cluster.app(node).entrance).await;
     }
 
-    /// Returns while many calls are in flight. They and all later ones may fail, until all nodes are ready again.
+    /// Returns while many calls are in flight. They and all later ones may fail, until all nodes are ready
+    /// again.
     pub(crate) async fn begin_fault(&mut self) {
         self.load.surge(FAULT_SURGE);
         sleep(self.rng.duration(Duration::ZERO..FAULT_SURGE)).await;
@@ -243,7 +246,8 @@ impl World {
     }
 }
 
-/// Keeps a deployment's timeouts, which `TestCluster` shortens. Snapshots are frequent, so that a new disk gets one.
+/// Keeps a deployment's timeouts, which `TestCluster` shortens. Snapshots are frequent, so that a new disk
+/// gets one.
 fn configure(config: &mut Config) {
     config.cache_bytes = 4 << 20;
     config.tune = |raft| {

@@ -1,4 +1,5 @@
-//! Byte streams between reused addresses, and DNS with stale answers. Real endpoints run on it, so their handshakes do too.
+//! Byte streams between reused addresses, and DNS with stale answers. Real endpoints run on it, so their
+//! handshakes do too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

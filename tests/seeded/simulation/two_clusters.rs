@@ -1,7 +1,8 @@
-//! Two clusters with the same node IDs take over each other's addresses, under stale DNS, stalled disks and cut links. An
-//! operator stops each node that says it is safe.
+//! Two clusters with the same node IDs take over each other's addresses, under stale DNS, stalled disks and
+//! cut links. An operator stops each node that says it is safe.
 //!
-//! In a third of the seeds they have no names. A firewall then keeps their members apart, and only the clients can stray.
+//! In a third of the seeds they have no names. A firewall then keeps their members apart, and only the
+//! clients can stray.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -281,7 +282,8 @@ impl Deployment {
     }
 }
 
-/// If the application, the registry and the store all agree to a stop, returns in which of them the node counts.
+/// If the application, the registry and the store all agree to a stop, returns in which of them the node
+/// counts.
 async fn ask(process: Option<&Process>, time: Duration) -> Result<[bool; 3], String> {
     let Process { raft, registry, store, .. } = process.ok_or("it is not running")?;
 

@@ -7,8 +7,8 @@ use quorate_sim::{Step, World};
 
 /// No acknowledged write is lost or applied twice, and a write reported as not done is never applied.
 ///
-/// [State-machine safety](super::state_machine_safety) checks that applied entries stay applied. This compares them
-/// with the clients' responses.
+/// [State-machine safety](super::state_machine_safety) checks that applied entries stay applied. This
+/// compares them with the clients' responses.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
     let mut applied: BTreeMap<OperationId, Index> = BTreeMap::new();
     let mut refused: BTreeSet<OperationId> = BTreeSet::new();

@@ -7,8 +7,8 @@ use quorate_sim::{Step, World};
 /// Log matching: if two logs hold an entry with the same index and term, they are the same up to there (Raft,
 /// figure 3).
 ///
-/// Checking each entry as it is written is enough: all entries with one index and term must have the same payload and
-/// the same preceding term. By induction, the earlier entries match too.
+/// Checking each entry as it is written is enough: all entries with one index and term must have the same
+/// payload and the same preceding term. By induction, the earlier entries match too.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
     let mut entries: BTreeMap<EntryId, (Digest, Term)> = BTreeMap::new();
     move |world, step| {

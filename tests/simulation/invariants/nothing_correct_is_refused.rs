@@ -2,8 +2,8 @@ use crate::raft::{Host, Seen, seen};
 use quorate_raft::Event;
 use quorate_sim::{Step, World};
 
-/// No correct node's message is refused as a protocol violation: a late, duplicated or reordered message was true when
-/// it was sent.
+/// No correct node's message is refused as a protocol violation: a late, duplicated or reordered message was
+/// true when it was sent.
 ///
 /// A node that lost its disk is exempt, because its peers' view of it is no longer true.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {

@@ -5,11 +5,11 @@ use quorate_core::{NodeId, StoreId};
 use quorate_raft::Term;
 use quorate_sim::{Step, World};
 
-/// Votes and acknowledgements are sent only once they are durable, and a node votes at most once per term, even across
-/// crashes.
+/// Votes and acknowledgements are sent only once they are durable, and a node votes at most once per term,
+/// even across crashes.
 ///
-/// A message that waited while a newer term became durable is harmless. It was true when the node adopted that term, so
-/// it is equivalent to a delayed message.
+/// A message that waited while a newer term became durable is harmless. It was true when the node adopted
+/// that term, so it is equivalent to a delayed message.
 ///
 /// The host itself checks at each recovery that durable state survives crashes.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {

@@ -8,8 +8,8 @@ use crate::raft::{Answer, Host, Invocation, Level, OperationId, Seen, seen};
 /// Each operation takes effect late enough in the log, which is one order for all nodes.
 ///
 /// A write, a linearizable read and a lease read come after all that any client had been told when they were
-/// made. A sequential read comes after all that its client has seen, and is refused only with another cluster's
-/// token. The history checkers verify the values, at the end of the run.
+/// made. A sequential read comes after all that its client has seen, and is refused only with another
+/// cluster's token. The history checkers verify the values, at the end of the run.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
     let mut told: Index = 0;
     // `None` for a read that must fail.

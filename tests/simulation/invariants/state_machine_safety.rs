@@ -4,8 +4,8 @@ use quorate_sim::{Step, World};
 
 /// State-machine safety: the machines of all nodes apply the same entries in the same order (Raft, figure 3).
 ///
-/// A machine's history is a hash over all that it applied, so a single comparison stands for the whole prefix.
-/// The answers are compared too, since they show whether the nodes agree on their sessions.
+/// A machine's history is a hash over all that it applied, so a single comparison stands for the whole
+/// prefix. The answers are compared too, since they show whether the nodes agree on their sessions.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
     let mut applied: Vec<(EntryId, u64, Option<Answer>)> = Vec::new();
     move |world, step| {

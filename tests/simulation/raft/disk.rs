@@ -7,8 +7,8 @@ use quorate_raft::{Input, LoadRequest, Snapshot, SnapshotMeta, Storage, StorageE
 use super::medium::Medium;
 use super::shadow::{Shadow, Written};
 
-/// The storage thread. It writes everything queued, syncs once and reports the newest write. Time passes between these
-/// steps, so a crash can interrupt them.
+/// The storage thread. It writes everything queued, syncs once and reports the newest write. Time passes
+/// between these steps, so a crash can interrupt them.
 #[derive(Debug)]
 pub(super) struct Disk {
     pub(super) medium: Medium,
@@ -73,7 +73,8 @@ impl Disk {
         !self.busy && !self.queue.is_empty()
     }
 
-    /// Executes the queued jobs without syncing. Loads are answered immediately. Returns whether a sync must follow.
+    /// Executes the queued jobs without syncing. Loads are answered immediately. Returns whether a sync must
+    /// follow.
     pub(super) fn write(&mut self, answers: &mut Vec<EngineInput>) -> Result<bool, ApplyError> {
         for job in self.queue.drain(..) {
             match job {

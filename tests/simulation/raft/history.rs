@@ -95,8 +95,8 @@ impl History {
         self.holders.borrow_mut()
     }
 
-    /// Checks writes, linearizable reads and lease reads for linearizability, and token holders and local reads for
-    /// sequential consistency. A check that exhausts its budget is counted in the trace.
+    /// Checks writes, linearizable reads and lease reads for linearizability, and token holders and local
+    /// reads for sequential consistency. A check that exhausts its budget is counted in the trace.
     ///
     /// # Errors
     ///

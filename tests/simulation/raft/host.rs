@@ -278,7 +278,8 @@ impl Host {
         self.seen.push(Seen::Counted(name));
     }
 
-    /// Enables random disk failures for the next operation, if fault injection is on and the failure budget allows it.
+    /// Enables random disk failures for the next operation, if fault injection is on and the failure budget
+    /// allows it.
     fn arm_disk_faults(&mut self) -> Chances {
         let chances = if self.may_stop() { self.disk_chances() } else { Chances::none() };
         self.disk.medium.disk.set_chances(chances);

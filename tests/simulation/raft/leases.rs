@@ -19,8 +19,9 @@ impl Cluster {
         }
     }
 
-    /// Cuts off a lease holder whose clock is slow, from some nodes early enough that they campaign. The others
-    /// have fast clocks and may restart. Meanwhile clients write through them and read from the holder.
+    /// Cuts off a lease holder whose clock is slow, from some nodes early enough that they campaign. The
+    /// others have fast clocks and may restart. Meanwhile clients write through them and read from the
+    /// holder.
     pub(super) fn isolate_lease_holder(&mut self) -> Result<(), Violation> {
         let holder = self.world.alive().find(|(_, host)| host.lease_expiry().is_some());
         let Some((holder, _)) = holder else { return Ok(()) };

@@ -20,8 +20,8 @@ impl Medium {
         Self::open(SimulatedDisk::new(rng.next_u64()), options)
     }
 
-    /// Crashes and recovers the storage. Each unsynced write independently survives, is lost or is torn. If `rots` is
-    /// set, a bit flips in an older segment; in the newest, that would look like a torn write.
+    /// Crashes and recovers the storage. Each unsynced write independently survives, is lost or is torn. If
+    /// `rots` is set, a bit flips in an older segment; in the newest, that would look like a torn write.
     pub(super) fn crash(
         self,
         options: &Options,
@@ -42,7 +42,8 @@ impl Medium {
         Self::open(self.disk, options)
     }
 
-    /// The file of the newest segment. Files are recycled, so the sequence number in the header decides, not the name.
+    /// The file of the newest segment. Files are recycled, so the sequence number in the header decides, not
+    /// the name.
     fn newest_segment(&self) -> Option<String> {
         let number = |name: &String| {
             let contents = self.disk.contents(name)?;

@@ -224,7 +224,8 @@ impl Operator {
     }
 
     fn make_all_voters(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
-        // Earlier requests must have ended, or they could undo this one. A snapshot first waits for the applier.
+        // Earlier requests must have ended, or they could undo this one. A snapshot first waits for the
+        // applier.
         cluster.world.demand("requests end", cluster.patience() + Duration::from_secs(10), |world| {
             world.alive().all(|(_, host)| !host.has_open_requests())
         })?;

@@ -66,8 +66,8 @@ pub struct Options {
     pub deployment: RefCell<Deployment>,
 }
 
-/// The fault model that Raft on this workspace's log tolerates: all faults except disks that ignore syncs, and bit
-/// flips that look like torn writes. One node's disk may be lost.
+/// The fault model that Raft on this workspace's log tolerates: all faults except disks that ignore syncs,
+/// and bit flips that look like torn writes. One node's disk may be lost.
 pub fn promise() -> Promise {
     let disks = DiskPromise {
         stalls: true,
@@ -162,7 +162,8 @@ impl Options {
         self.faults.clocks.jumps.is_none().then(|| time + time * DRIFT_PPM_MAX / 1_000_000)
     }
 
-    /// Whether this node's disk may be corrupted, which holds if no other has been. If so, reserves that for this node.
+    /// Whether this node's disk may be corrupted, which holds if no other has been. If so, reserves that for
+    /// this node.
     pub(super) fn may_rot(&self, node: NodeId) -> bool {
         let may = self.nodes > 1
             && self.faults.disks.lost_max > 0
@@ -180,8 +181,8 @@ impl Options {
     }
 }
 
-/// Ends terms while earlier terms' entries are still being replicated one at a time. That produces figure 8 of the Raft
-/// paper, which random faults seldom reach.
+/// Ends terms while earlier terms' entries are still being replicated one at a time. That produces figure 8
+/// of the Raft paper, which random faults seldom reach.
 fn shorten_terms(swarm: &mut Swarm, config: &mut Config, faults: &mut Faults) {
     let ms = Duration::from_millis;
     config.append_bytes_max = 1;

@@ -25,7 +25,8 @@ impl Program {
     }
 }
 
-/// A command with two encodings. Its first byte holds the version that it needs, and marks the newer encoding.
+/// A command with two encodings. Its first byte holds the version that it needs, and marks the newer
+/// encoding.
 pub(super) struct Command(pub(super) Bytes);
 
 impl Command {
@@ -59,7 +60,8 @@ impl quorate_raft::Command for Command {
 }
 
 impl Cluster {
-    /// Restarts one of the hosts with the oldest program on the next one, or now and then any host on the previous one.
+    /// Restarts one of the hosts with the oldest program on the next one, or now and then any host on the
+    /// previous one.
     pub(super) fn deploy_a_program(&mut self) -> Result<(), Violation> {
         let mut nodes: Vec<_> = self.world.nodes().collect();
         let (program, goes_back) = (|node: &NodeId| self.options.program(*node), self.rng.chance(150_000));

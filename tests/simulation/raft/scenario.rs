@@ -45,7 +45,8 @@ pub fn cluster(run: &mut Run, options: Options, invariants: impl FnOnce(&mut Wor
 /// The invariant that was violated.
 pub fn simulate(run: &mut Run, invariants: impl FnOnce(&mut World<Host>)) -> Result<(), Violation> {
     let mut options = Options::draw(&mut run.swarm).with_features(&mut run.swarm);
-    // Format 1 has no leases, sessions or tokens, so most runs use format 2. It treats a lost disk differently.
+    // Format 1 has no leases, sessions or tokens, so most runs use format 2. It treats a lost disk
+    // differently.
     if !run.swarm.chance("format_1", if options.wipe.is_some() { 600_000 } else { 150_000 }) {
         options.deployment.get_mut().upgraded = (1..=options.nodes).map(NodeId::new).collect();
         options.config.bootstrap_requires_all = true;
@@ -159,8 +160,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Checks liveness without faults: a leader is elected, all requests are answered, and all nodes reach the same
-    /// state.
+    /// Checks liveness without faults: a leader is elected, all requests are answered, and all nodes reach
+    /// the same state.
     ///
     /// # Errors
     ///
@@ -216,8 +217,8 @@ impl Cluster {
         Err(late("no leader stands"))
     }
 
-    /// The time limit for the slowest node to catch up under these options. With tiny windows, entries pass one at a
-    /// time through the log and the state machine, and a snapshot comes in chunks.
+    /// The time limit for the slowest node to catch up under these options. With tiny windows, entries pass
+    /// one at a time through the log and the state machine, and a snapshot comes in chunks.
     pub(super) fn patience(&self) -> Duration {
         let Options { config, write_delay, sync_delay, apply_delay, wake_delay, .. } = &*self.options;
         let step = write_delay.end + sync_delay.end + apply_delay.end + *wake_delay * 4 + ROUND_TRIP;
@@ -253,7 +254,8 @@ impl Cluster {
         Err(late(&format!("{open}{lost}{}", states.join(" "))))
     }
 
-    /// Submits a client request to a node. `None` if the node is down, or if shrinking has removed the request.
+    /// Submits a client request to a node. `None` if the node is down, or if shrinking has removed the
+    /// request.
     pub fn ask(&mut self, node: NodeId, what: impl FnOnce(OperationId) -> Task) -> Option<OperationId> {
         self.ask_as(Client::Single, node, what)
     }

@@ -86,8 +86,8 @@ impl Shadow {
         }
     }
 
-    /// Applies one step of a write. Its fields and its entries take effect one at a time, so a crash may leave any
-    /// prefix of the steps.
+    /// Applies one step of a write. Its fields and its entries take effect one at a time, so a crash may
+    /// leave any prefix of the steps.
     pub fn write_step(&mut self, written: &Written, step: usize) {
         match step {
             0 => self.hard = written.hard.clone().unwrap_or_else(|| std::mem::take(&mut self.hard)),
@@ -119,8 +119,8 @@ impl Shadow {
         }
     }
 
-    /// Whether the recovered state `self` is consistent with `expected`. They are equal, except that a snapshot may
-    /// have become durable before earlier writes and cover their entries.
+    /// Whether the recovered state `self` is consistent with `expected`. They are equal, except that a
+    /// snapshot may have become durable before earlier writes and cover their entries.
     pub fn agrees_with(&self, expected: &Self) -> bool {
         if self.hard != expected.hard {
             return false;

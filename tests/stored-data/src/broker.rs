@@ -167,8 +167,8 @@ async fn a_released_queue_moves_to_format_2_when_it_needs_to() -> Result {
     .await
 }
 
-/// Job 1 is a compacted dead letter, and job 2 is delayed and relocated. The queue `idle` has lost its group after
-/// the second of its three jobs was acknowledged.
+/// Job 1 is a compacted dead letter, and job 2 is delayed and relocated. The queue `idle` has lost its group
+/// after the second of its three jobs was acknowledged.
 pub(crate) async fn write_format_2(data: &Path) -> Result {
     // Small segments are compacted early.
     let config = quorate_wal::Config::with_segment_bytes(64 << 10);

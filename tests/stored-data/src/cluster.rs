@@ -1,4 +1,5 @@
-//! The directories of a `Cluster` of three nodes, with each kind of service, and with one more that has yet to form.
+//! The directories of a `Cluster` of three nodes, with each kind of service, and with one more that has yet
+//! to form.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -22,7 +23,8 @@ use crate::{CLUSTER_NAME, Result, named_network, pairs};
 
 const HOSTS: [&str; 3] = ["a", "b", "c"];
 const SEED: &str = "memory:a,memory:b,memory:c";
-/// A consensus keyspace, because a `Cluster` reads the system clock, and that mode does not order its writes by it.
+/// A consensus keyspace, because a `Cluster` reads the system clock, and that mode does not order its writes
+/// by it.
 const USERS: KeyspaceId = KeyspaceId::new(1);
 /// The service that each node has started only while the others were down.
 const PENDING: &str = "audit";
@@ -190,7 +192,8 @@ async fn a_released_cluster_restarts_with_the_data_of_each_kind_of_service() -> 
         let mut pending = Vec::new();
         for (cluster, id) in clusters.iter().zip(ids) {
             assert_eq!(cluster.node_id(), id?);
-            // The directory has data that no service has claimed yet, so only its marker lets this service form.
+            // The directory has data that no service has claimed yet, so only its marker lets this service
+            // form.
             pending.push(cluster.raft(PENDING, Ledger::default()).await?);
         }
         let nodes = Services::start_all(clusters).await?;

@@ -1,5 +1,5 @@
-//! An event store on the write-ahead log, with a snapshot and a relay's checkpoint. The orders example's directory
-//! has the SQLite tables.
+//! An event store on the write-ahead log, with a snapshot and a relay's checkpoint. The orders example's
+//! directory has the SQLite tables.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -107,7 +107,8 @@ async fn a_released_relay_resumes_after_its_checkpoint() -> Result {
     .await
 }
 
-/// The commits of an erased stream, one on each line, as a backend stores them. The write-ahead log cannot erase.
+/// The commits of an erased stream, one on each line, as a backend stores them. The write-ahead log cannot
+/// erase.
 pub(crate) async fn write_erased(data: &Path) -> Result {
     let (store, stream) = (EventStore::memory(), StreamId::new(Flight::NAME, "LH400")?);
     store.append(&stream, 0, &[Booked(1), Booked(2)]).await?;

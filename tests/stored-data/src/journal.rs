@@ -30,7 +30,8 @@ async fn start(file: &Path, has_journal: bool, wall: Time) -> Result<Store> {
     Ok(store)
 }
 
-/// Counts the journal's rows without the code under test. It opens a copy, because redb repairs a file after a crash.
+/// Counts the journal's rows without the code under test. It opens a copy, because redb repairs a file after
+/// a crash.
 fn journal_rows(file: &Path) -> Result<u64> {
     let copy = file.with_extension("copy");
     fs::copy(file, &copy)?;

@@ -1,5 +1,5 @@
-//! A key-value store in memory, one on redb, and a backup. Each has leases, history and limits, both in its snapshot
-//! or file and in the log after it.
+//! A key-value store in memory, one on redb, and a backup. Each has leases, history and limits, both in its
+//! snapshot or file and in the log after it.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! A key-value store whose log has each command of application version 1. The store is in memory and its only snapshot is a
-//! restored backup, so a start applies all those commands again.
+//! A key-value store whose log has each command of application version 1. The store is in memory and its only
+//! snapshot is a restored backup, so a start applies all those commands again.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! Background work that was stored and not done yet, in a named cluster: the repair of a single-leader replica's corrupt
-//! key, and the pruning of a multi-leader site's long record.
+//! Background work that was stored and not done yet, in a named cluster: the repair of a single-leader
+//! replica's corrupt key, and the pruning of a multi-leader site's long record.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +18,8 @@ use crate::{CLUSTER_NAME, Result, named_network};
 const RECORDS: KeyspaceId = KeyspaceId::new(0);
 /// In single-leader storage.
 const CHECKSUMS: KeyspaceId = KeyspaceId::new(2);
-/// In single-leader storage, the keys that wait for repair. In multi-leader storage, the index of long records.
+/// In single-leader storage, the keys that wait for repair. In multi-leader storage, the index of long
+/// records.
 const WAITING: KeyspaceId = KeyspaceId::new(4);
 const KEY: &str = "balance";
 
@@ -120,7 +121,8 @@ async fn site(data: &Path, network: &MemoryNetwork, id: u64) -> Result<Site> {
     Ok(Site::start(Arc::new(network.join(id.into())), Redb::open(site_file(data, id))?, config).await?)
 }
 
-/// Site 2 has missed many restarts of site 1, each with a write of the key. It has stopped right after it caught up.
+/// Site 2 has missed many restarts of site 1, each with a write of the key. It has stopped right after it
+/// caught up.
 pub(crate) async fn write_long_record(data: &Path) -> Result {
     let network = named_network(CLUSTER_NAME)?;
     let one = site(data, &network, 1).await?;

@@ -1,4 +1,5 @@
-//! The state machine of the data that release 0.1.3 added. The readers share it, because each type takes long to compile.
+//! The state machine of the data that release 0.1.3 added. The readers share it, because each type takes long
+//! to compile.
 
 use quorate_core::Schema;
 use quorate_raft::client::Queryable;

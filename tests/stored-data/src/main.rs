@@ -2,7 +2,8 @@
 //!
 //! Each module has a `write` function, which the `generate` script runs against a release, and a test, which
 //! reads that data back from `fixtures/` with the current crates. The examples' directories are written by
-//! `run_examples.py`, and read by the examples' own tests. `quorate-postgres` writes and reads its dump in its tests.
+//! `run_examples.py`, and read by the examples' own tests. `quorate-postgres` writes and reads its dump in
+//! its tests.
 //!
 //! The writers are for the newest release. They assert that the data has the formats that the tests expect.
 

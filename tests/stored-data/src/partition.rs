@@ -1,4 +1,5 @@
-//! Partition maps of both schemes, a delta, a plan and a catalog. The sharded example's logs have catalog commands.
+//! Partition maps of both schemes, a delta, a plan and a catalog. The sharded example's logs have catalog
+//! commands.
 
 use std::fs;
 use std::path::Path;

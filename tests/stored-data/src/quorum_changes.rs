@@ -1,4 +1,5 @@
-//! The leaderless store's metadata from membership changes, in a named cluster: a lost key, and a join that is pending.
+//! The leaderless store's metadata from membership changes, in a named cluster: a lost key, and a join that
+//! is pending.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

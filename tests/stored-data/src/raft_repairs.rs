@@ -60,7 +60,8 @@ fn with_quarantine(id: u64) -> Config {
     config
 }
 
-/// Node 3 has a wrong total in its snapshot. It has stopped after its quarantine began, and before it was rebuilt.
+/// Node 3 has a wrong total in its snapshot. It has stopped after its quarantine began, and before it was
+/// rebuilt.
 pub(crate) async fn write_quarantine(data: &Path) -> Result {
     let network = MemoryNetwork::new(1.into());
     let mut nodes = Vec::new();
@@ -126,7 +127,8 @@ impl SerdeStateMachine for Anonymous {
     }
 }
 
-/// A program without the field `owner` has replaced the snapshot, so only the backup beside the log has the field.
+/// A program without the field `owner` has replaced the snapshot, so only the backup beside the log has the
+/// field.
 pub(crate) async fn write_dropped_field(data: &Path) -> Result {
     let log = data.join("raft-dropped-field");
     let node = start(log.clone(), Ledger { total: 0, owner: "ada".to_owned() }).await?;

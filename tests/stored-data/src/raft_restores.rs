@@ -1,4 +1,5 @@
-//! Restores of `raft.backup`, finished and interrupted. `run_examples.py` makes the two that use `quorate-admin`.
+//! Restores of `raft.backup`, finished and interrupted. `run_examples.py` makes the two that use
+//! `quorate-admin`.
 
 use std::path::Path;
 

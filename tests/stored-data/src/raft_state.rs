@@ -1,5 +1,5 @@
-//! What Raft format 2 keeps for state machines: sessions, stamps, streamed snapshots, backups, checkpoints and locks.
-//! Each log has a snapshot and entries after it.
+//! What Raft format 2 keeps for state machines: sessions, stamps, streamed snapshots, backups, checkpoints
+//! and locks. Each log has a snapshot and entries after it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,7 +37,8 @@ impl SerdeStateMachine for History {
     }
 }
 
-/// Each command, in a file. A second file has the checkpoint, which is safe only because nothing crashes here.
+/// Each command, in a file. A second file has the checkpoint, which is safe only because nothing crashes
+/// here.
 pub(crate) struct Database {
     file: PathBuf,
     pub(crate) commands: Vec<u8>,
@@ -139,7 +140,8 @@ fn stamps(history: &[(u8, SystemTime)]) -> String {
     history.iter().map(line).collect()
 }
 
-/// Checks that the log is in format 2 and has entries after a snapshot. Returns the number of the snapshot's parts.
+/// Checks that the log is in format 2 and has entries after a snapshot. Returns the number of the snapshot's
+/// parts.
 #[cfg(test)]
 pub(crate) fn check_format(directory: &Path) -> Result<usize> {
     use quorate_raft::Storage;

@@ -1,5 +1,5 @@
-//! The directory of a `Cluster` of one node, and the folder of its scheduled backups. It has each kind of service, a state
-//! machine with an exact schema, and each leaderless data type.
+//! The directory of a `Cluster` of one node, and the folder of its scheduled backups. It has each kind of
+//! service, a state machine with an exact schema, and each leaderless data type.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! A sharded key-value store of three nodes, stopped while it copies keys between ranges: the source range has frozen
-//! the keys, and the target has imported only a part of them.
+//! A sharded key-value store of three nodes, stopped while it copies keys between ranges: the source range
+//! has frozen the keys, and the target has imported only a part of them.
 //!
-//! In the data of release 0.1.2, that copy is a split. Later releases split in place, so there it is the merge after a split.
+//! In the data of release 0.1.2, that copy is a split. Later releases split in place, so there it is the
+//! merge after a split.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! The backup of a sharded key-value store, and two logs with the commands of metadata version 1: that of a node on which
-//! the backup was restored, and that of the last node of three after a forced recovery.
+//! The backup of a sharded key-value store, and two logs with the commands of metadata version 1: that of a
+//! node on which the backup was restored, and that of the last node of three after a forced recovery.
 
 use std::fs;
 use std::path::Path;

@@ -23,7 +23,8 @@ impl Harm {
     /// Each kind.
     pub const ALL: [Self; 4] = [Self::Flip, Self::Zero, Self::Truncate, Self::Delete];
 
-    /// Damages a block that was written. It favours the first blocks and their first bytes, which hold the structure.
+    /// Damages a block that was written. It favours the first blocks and their first bytes, which hold the
+    /// structure.
     pub fn apply(self, path: &Path, rng: &mut Rng) {
         let (bytes, zeros) = (fs::read(path).unwrap(), [0; 4096]);
         let used = bytes.chunks(4096).enumerate().filter(|(_, block)| !zeros.starts_with(block));

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Asserts that each module in the folder `source` imports only from its own layer and earlier ones, and never in a cycle.
+/// Asserts that each module in the folder `source` imports only from its own layer and earlier ones, and
+/// never in a cycle.
 ///
-/// `layers` must list all modules. An import through the crate's root fails too, because it would hide the layer.
+/// `layers` must list all modules. An import through the crate's root fails too, because it would hide the
+/// layer.
 pub fn assert_layers(source: &Path, layers: &[&[&str]]) {
     let mut allowed = BTreeSet::new();
     let mut graph = BTreeMap::new();

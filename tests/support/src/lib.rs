@@ -1,6 +1,8 @@
-//! Fixtures that the tests and benchmarks of several packages share. Each module is behind the feature of its name.
+//! Fixtures that the tests and benchmarks of several packages share. Each module is behind the feature of its
+//! name.
 //!
-//! A fixture that needs a protocol crate, such as Raft, stays in that crate's tests. `Cargo.toml` gives the reason.
+//! A fixture that needs a protocol crate, such as Raft, stays in that crate's tests. `Cargo.toml` gives the
+//! reason.
 
 #![allow(clippy::unwrap_used, reason = "a fixture panics as its test would")]
 

@@ -29,9 +29,11 @@ impl NatsCluster {
         Self::start_with(size, "", "").await
     }
 
-    /// Like [`start`](Self::start). `jetstream` goes into that block of each configuration file, and `more` at its top level.
+    /// Like [`start`](Self::start). `jetstream` goes into that block of each configuration file, and `more`
+    /// at its top level.
     pub async fn start_with(size: usize, jetstream: &str, more: &str) -> Self {
-        // NATS 2.10.27 sometimes leaves a server out of a new cluster for good, before any client has connected.
+        // NATS 2.10.27 sometimes leaves a server out of a new cluster for good, before any client has
+        // connected.
         for _ in 0..4 {
             if let Some(cluster) = Self::try_start(size, jetstream, more).await {
                 return cluster;
@@ -41,7 +43,8 @@ impl NatsCluster {
     }
 
     async fn try_start(size: usize, jetstream: &str, more: &str) -> Option<Self> {
-        // The servers sync files for each stream and consumer, and answer nothing for seconds if the disk is busy.
+        // The servers sync files for each stream and consumer, and answer nothing for seconds if the disk is
+        // busy.
         let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
         let mut cluster = Self {
             servers: Vec::new(),
@@ -188,10 +191,11 @@ impl Drop for NatsCluster {
     }
 }
 
-/// Makes one request on a new connection. Returns `None` if nothing subscribes to the subject, or if the server closes
-/// the connection.
+/// Makes one request on a new connection. Returns `None` if nothing subscribes to the subject, or if the
+/// server closes the connection.
 ///
-/// It writes the client protocol itself, because a dependency on async-nats would add that crate to each example's build.
+/// It writes the client protocol itself, because a dependency on async-nats would add that crate to each
+/// example's build.
 async fn request(connection: TcpStream, subject: &str, body: &str) -> io::Result<Option<Vec<u8>>> {
     static REQUESTS: AtomicU64 = AtomicU64::new(0);
     let inbox = format!("_INBOX.fixture.{}", REQUESTS.fetch_add(1, Ordering::Relaxed));

@@ -14,8 +14,8 @@ pub struct Port {
 impl Port {
     /// Reserves a free port until the result is dropped.
     ///
-    /// Linux gives a bound port to no other socket, but lets a server listen on it if both set `SO_REUSEADDR`.
-    /// Elsewhere the port has to be released.
+    /// Linux gives a bound port to no other socket, but lets a server listen on it if both set
+    /// `SO_REUSEADDR`. Elsewhere the port has to be released.
     pub fn reserve() -> Self {
         let socket = TcpSocket::new_v4().unwrap();
         socket.set_reuseaddr(true).unwrap();

@@ -73,8 +73,8 @@ impl Wrapper {
 
     /// Gives callers the access that credentials would: node 200 may read, 201 write and 202 administer.
     ///
-    /// Other nodes are members. Their requests are rejected if `is_unknown_request` holds, as by an earlier release.
-    /// Handlers receive no one-way messages.
+    /// Other nodes are members. Their requests are rejected if `is_unknown_request` holds, as by an earlier
+    /// release. Handlers receive no one-way messages.
     #[must_use]
     pub fn with_client_access(mut self, is_unknown_request: IsUnknownRequest) -> Self {
         self.is_unknown_request = Some(is_unknown_request);

@@ -1,4 +1,5 @@
-//! The files of the guide's tutorial, which `build.rs` takes from the page. Each module `stock` stands for the reader's library.
+//! The files of the guide's tutorial, which `build.rs` takes from the page. Each module `stock` stands for
+//! the reader's library.
 
 #![expect(unreachable_pub, reason = "the reader's library is a module here")]
 

@@ -1,7 +1,7 @@
 //! Replication throughput beside release 0.1.0.
 //!
-//! The program runs three nodes of each version in turn, on one thread and an in-memory network, and prints the median
-//! wall time per operation. An argument selects the rows that contain it.
+//! The program runs three nodes of each version in turn, on one thread and an in-memory network, and prints
+//! the median wall time per operation. An argument selects the rows that contain it.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -70,7 +70,8 @@ impl From<AddressError> for Miss {
 }
 
 impl<'a> Nodes<'a> {
-    /// Asks the seed's addresses until one answers, for at most `limit`. It gives up at once if most of them refuse this program.
+    /// Asks the seed's addresses until one answers, for at most `limit`. It gives up at once if most of them
+    /// refuse this program.
     pub(super) async fn find(connection: &'a Connection, limit: Duration) -> Result<Self, ClientError> {
         with_progress(Self::find_quietly(connection, limit), async || "looking for a server".to_owned()).await
     }
@@ -152,7 +153,8 @@ impl<'a> Nodes<'a> {
         services.into_values().collect()
     }
 
-    /// The node for the attempt with this number. The healthy nodes that have all services take turns, or else all nodes.
+    /// The node for the attempt with this number. The healthy nodes that have all services take turns, or
+    /// else all nodes.
     pub(super) fn contact(&self, attempt: usize) -> NodeId {
         let mut candidates = Vec::from_iter(self.answering.iter());
         candidates.retain(|node| node.problems().count() == 0 && self.lacked_by(node.id).is_none());

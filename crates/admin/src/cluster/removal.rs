@@ -27,7 +27,8 @@ pub(crate) struct RemoveArguments {
     /// How long the other nodes may take to get the data
     #[arg(long, default_value = "10m", value_parser = humantime::parse_duration)]
     wait: Duration,
-    /// Go on even if the data has no majority without these nodes. Writes that only they held are lost, and they must stay off
+    /// Go on even if the data has no majority without these nodes. Writes that only they held are lost, and
+    /// they must stay off
     #[arg(long, requires = "yes")]
     lost: bool,
     /// Accept the loss

@@ -34,7 +34,8 @@ pub(super) async fn run(nodes: &Nodes<'_>, service: &Service, command: &Command)
     with_progress(work, async || format!("waiting for `{name}`")).await
 }
 
-/// Makes a service do without these nodes, and gives up the writes that only they held. Returns a line for each change.
+/// Makes a service do without these nodes, and gives up the writes that only they held. Returns a line for
+/// each change.
 ///
 /// After a [transient](ClientError::is_transient) error, the caller tries again.
 pub(super) async fn give_up(

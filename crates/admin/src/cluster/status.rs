@@ -23,7 +23,8 @@ use crate::progress::{Step, with_progress};
 
 #[derive(Args)]
 pub(crate) struct WaitArguments {
-    /// Also wait until this many nodes answer. Give it after you have started a new node, which the others may not know yet
+    /// Also wait until this many nodes answer. Give it after you have started a new node, which the others
+    /// may not know yet
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     nodes: usize,
 }
@@ -97,7 +98,8 @@ impl View {
         Self::of(&Nodes::find_quietly(connection, limit).await?, limit).await
     }
 
-    /// A node that is cut off knows little. So if the first node misses one that answers here, the widest view counts.
+    /// A node that is cut off knows little. So if the first node misses one that answers here, the widest
+    /// view counts.
     async fn of(nodes: &Nodes<'_>, limit: Duration) -> Result<Self, ClientError> {
         let connection = nodes.connection;
         if !nodes.is_cluster() {

@@ -1,4 +1,5 @@
-//! `restore`, `recover`, `skip` and `clone`: each verifies, says what would be lost, asks, and only then writes.
+//! `restore`, `recover`, `skip` and `clone`: each verifies, says what would be lost, asks, and only then
+//! writes.
 
 use std::fs;
 use std::io::{self, IsTerminal};
@@ -103,7 +104,8 @@ fn other_owner(owner: Option<NodeId>, node: NodeId, has_entries: bool) -> Proble
     }
 }
 
-/// The service to restore as: the one that the backup has `recorded`, or else the one that was named. `--group` overrides both.
+/// The service to restore as: the one that the backup has `recorded`, or else the one that was named.
+/// `--group` overrides both.
 fn restored_service<'a>(
     arguments: &'a Arguments,
     recorded: Option<&'a str>,
@@ -217,7 +219,8 @@ pub(super) fn recover(
     }))
 }
 
-/// It covers all groups, because they share the node's transport and so its name. A repeat finishes an interrupted one.
+/// It covers all groups, because they share the node's transport and so its name. A repeat finishes an
+/// interrupted one.
 pub(super) fn clone(
     source: &Source,
     store_group: u64,

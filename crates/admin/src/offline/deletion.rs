@@ -1,4 +1,5 @@
-//! `delete-service` and `rejoin-service`, which delete data of one service and leave the node's other services as they are.
+//! `delete-service` and `rejoin-service`, which delete data of one service and leave the node's other
+//! services as they are.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -43,7 +44,8 @@ pub(super) fn delete(path: &Path, service: Option<&str>, force: bool, yes: bool)
     Ok(data.delete(deletion, Consent::new(yes)))
 }
 
-/// Deletes what keeps the node from joining a recovered service: its copy of the group that records the members.
+/// Deletes what keeps the node from joining a recovered service: its copy of the group that records the
+/// members.
 ///
 /// A sharded service keeps its ranges. The markers stay, so that the node does not start the service empty.
 pub(super) fn rejoin(
@@ -142,7 +144,8 @@ impl<'a> ServiceData<'a> {
         self.findings.groups.get(&self.group).map(|replica| replica.last).unwrap_or_default()
     }
 
-    /// A sharded service may be renamed, which leaves its old marker. Deleting the old name must not delete the data.
+    /// A sharded service may be renamed, which leaves its old marker. Deleting the old name must not delete
+    /// the data.
     fn require_one_sharded_name(&self) -> Result<(), Problem> {
         let mut markers = service::markers(&self.findings.log).into_iter();
         match markers.find(|it| it.kind == Some(ServiceKind::Sharded) && it.service != self.name) {

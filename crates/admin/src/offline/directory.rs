@@ -32,7 +32,8 @@ pub(super) struct Findings {
 }
 
 impl Findings {
-    /// Reads the log and the store, which belongs to `group` unless the log has only one. The worst problem comes first.
+    /// Reads the log and the store, which belongs to `group` unless the log has only one. The worst problem
+    /// comes first.
     pub(super) fn of(source: &Source, group: u64, verify: bool) -> Result<Self, Problem> {
         let mut findings = Self::of_log(&source.path, verify)?;
         findings.check_log_is_whole()?;
@@ -42,7 +43,8 @@ impl Findings {
         Ok(findings)
     }
 
-    /// Reads the log of a `Cluster`'s node, and the files of all its services or of one. The worst problem comes first.
+    /// Reads the log of a `Cluster`'s node, and the files of all its services or of one. The worst problem
+    /// comes first.
     pub(super) fn of_node(path: &Path, only: Option<&str>, verify: bool) -> Result<Self, Problem> {
         let mut findings = Self::of_log(path, verify)?;
         let log = findings.log.clone();
@@ -88,7 +90,8 @@ impl Findings {
         Ok(())
     }
 
-    /// Reads the stores of these groups, and reports each other database as not checked. `named` overrides a store's path.
+    /// Reads the stores of these groups, and reports each other database as not checked. `named` overrides a
+    /// store's path.
     fn check_stores(&mut self, groups: &[u64], named: Option<&Path>, verify: bool) {
         let is_log_intact = self.problems.is_empty();
         let mut unchecked =
@@ -219,7 +222,8 @@ impl Findings {
         Ok(())
     }
 
-    /// The metadata group of quorate-sharded, which tags a replica's store ID with its distance from that group.
+    /// The metadata group of quorate-sharded, which tags a replica's store ID with its distance from that
+    /// group.
     pub(super) fn sharded_metadata(&self) -> Option<u64> {
         let mut tagged = self.groups.iter().filter(|(_, replica)| replica.store_tag != 0);
         tagged.find_map(|(id, replica)| id.checked_sub(replica.store_tag))

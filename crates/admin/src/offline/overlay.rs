@@ -119,8 +119,8 @@ impl File for OverlayFile {
     }
 }
 
-/// Keeps nodes out of a directory while the file is open. It fails with `WouldBlock` if one is running. A copy may have
-/// no lock file.
+/// Keeps nodes out of a directory while the file is open. It fails with `WouldBlock` if one is running. A
+/// copy may have no lock file.
 pub(super) fn lock(directory: &Path) -> io::Result<Option<fs::File>> {
     match lock_shared(&directory.join("lock")) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -36,7 +36,8 @@ impl Store {
     }
 }
 
-/// The file name of a group's store: that of a service of `quorate::Cluster` if its file or marker exists, or else `store.redb`.
+/// The file name of a group's store: that of a service of `quorate::Cluster` if its file or marker exists, or
+/// else `store.redb`.
 pub(super) fn name(log: &Path, group: u64) -> String {
     let files = folders(log).filter_map(|folder| folder.join(".").read_dir().ok()).flatten();
     let mut names = files.filter_map(|file| file.ok()?.file_name().into_string().ok());

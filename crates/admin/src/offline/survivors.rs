@@ -1,7 +1,7 @@
 //! `recover` for all services of a `Cluster`'s node.
 //!
-//! The best copy of each service can be on another survivor. Each survivor gets the same descriptions of all survivors, so all
-//! make the same choice: the latest copy is recovered, and the other nodes join that copy.
+//! The best copy of each service can be on another survivor. Each survivor gets the same descriptions of all
+//! survivors, so all make the same choice: the latest copy is recovered, and the other nodes join that copy.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -139,7 +139,8 @@ fn read(file: &Path) -> Result<Inspection, Problem> {
 fn plan(findings: &Findings, copies: &[Replication]) -> Result<Vec<Step>, Problem> {
     let mut steps = Vec::new();
     for (group, service) in service::names(findings) {
-        // A leaderless store has no log. A renamed sharded service has two markers, and `names` has one of them.
+        // A leaderless store has no log. A renamed sharded service has two markers, and `names` has one of
+        // them.
         if service::kind_of(&findings.log, &service) == ServiceKind::Leaderless {
             continue;
         }
@@ -147,7 +148,8 @@ fn plan(findings: &Findings, copies: &[Replication]) -> Result<Vec<Step>, Proble
             copies.iter().filter(|it| it.service.as_ref() == Some(&service) && it.last.index > 0),
         );
         let own = findings.groups.get(&group).filter(|replica| replica.last.index > 0);
-        // A tie goes to a sound copy, then to an only voter, and then to the higher ID, so the order of the files does not matter.
+        // A tie goes to a sound copy, then to an only voter, and then to the higher ID, so the order of the
+        // files does not matter.
         let latest =
             copies.iter().copied().max_by_key(|&it| (it.last, it.is_sound(), it.is_only_voter(), &it.node));
         let action =

@@ -78,7 +78,8 @@ impl OpenAttempts {
         self.sending.first()
     }
 
-    /// Removes an attempt whose time is up. There must be one. A response keeps the rest of its body, for the caller to read.
+    /// Removes an attempt whose time is up. There must be one. A response keeps the rest of its body, for the
+    /// caller to read.
     pub(super) fn expire(&mut self) -> Event {
         if self.sending.is_empty() {
             Event::Body(self.reading.remove(0), Ok(()))

@@ -20,7 +20,8 @@ use crate::Pick;
 use crate::balancer::lock;
 use crate::retry::Classifier;
 
-/// The body of a [`Client`](super::Client)'s response. The request is in flight until the body ends or is dropped.
+/// The body of a [`Client`](super::Client)'s response. The request is in flight until the body ends or is
+/// dropped.
 ///
 /// A body that breaks off or stalls counts as a failure of its backend. The default value is an empty body.
 #[derive(Default)]

@@ -50,15 +50,16 @@ enum Kind {
 }
 
 impl Builder {
-    /// Replaces the configuration, including timeouts that were set before. It takes a [`Policy`](crate::Policy) too.
+    /// Replaces the configuration, including timeouts that were set before. It takes a
+    /// [`Policy`](crate::Policy) too.
     pub fn config(self, config: impl Into<ClientConfig>) -> Self {
         Self { config: config.into(), ..self }
     }
 
     /// Sets [`ClientConfig::timeout`], the limit for all attempts.
     ///
-    /// A slow attempt may take all of it, unless you also set [`attempt_timeout`](Self::attempt_timeout). It also applies to gRPC
-    /// calls without a deadline, which otherwise have no limit.
+    /// A slow attempt may take all of it, unless you also set [`attempt_timeout`](Self::attempt_timeout). It
+    /// also applies to gRPC calls without a deadline, which otherwise have no limit.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.config.timeout = timeout;
         self.config.chosen.timeout = true;
@@ -75,9 +76,11 @@ impl Builder {
     }
 
     /// Sets the scheme and host of requests and health checks whose URI is only a path, such as
-    /// `https://orders.example.com`. The host is the name for the `Host` header and for TLS, and is not resolved.
+    /// `https://orders.example.com`. The host is the name for the `Host` header and for TLS, and is not
+    /// resolved.
     ///
-    /// An https origin also replaces the scheme and host of an http URI, so no request goes out in plain text.
+    /// An https origin also replaces the scheme and host of an http URI, so no request goes out in plain
+    /// text.
     pub fn origin(self, origin: &str) -> Self {
         Self { origin: Some(origin.to_owned()), ..self }
     }
@@ -93,7 +96,8 @@ impl Builder {
         Self { health_check: Some(HealthCheck::http(path)), ..self }
     }
 
-    /// Checks each backend with `grpc.health.v1.Health/Check`. An empty `service` asks about the whole server.
+    /// Checks each backend with `grpc.health.v1.Health/Check`. An empty `service` asks about the whole
+    /// server.
     ///
     /// A server without the health service passes.
     pub fn grpc_health_check(self, service: &str) -> Self {
@@ -107,7 +111,8 @@ impl Builder {
         Self { is_idempotent, ..self }
     }
 
-    /// Replaces the [`Classifier`], which decides which responses are retried and count against their backend.
+    /// Replaces the [`Classifier`], which decides which responses are retried and count against their
+    /// backend.
     pub fn classify_with(self, classify: Classifier) -> Self {
         Self { classify, ..self }
     }
@@ -132,8 +137,9 @@ impl Builder {
 
     /// Sends requests through your own service for each backend, such as a tonic channel.
     ///
-    /// `connect` gets the backend's `host:port`, and must not block. Its service must connect there whatever the URI's
-    /// host. It is called again after a timeout or a broken connection, to replace the backend's connections.
+    /// `connect` gets the backend's `host:port`, and must not block. Its service must connect there whatever
+    /// the URI's host. It is called again after a timeout or a broken connection, to replace the backend's
+    /// connections.
     pub fn transport<S, B>(self, connect: impl Fn(&Authority) -> S + Send + Sync + 'static) -> Self
     where
         S: Service<Request<ReplayBody>, Response = Response<B>, Error: Into<BoxError>, Future: Send>,
@@ -144,13 +150,15 @@ impl Builder {
         Self { connect, kind: Kind::Custom, ..self }
     }
 
-    /// Sends requests through a reqwest client, with its TLS settings, proxies, default headers and redirects.
+    /// Sends requests through a reqwest client, with its TLS settings, proxies, default headers and
+    /// redirects.
     ///
-    /// The backend's address replaces the URL's host, so it is also the name for TLS and, unless the request has one, for
-    /// the `Host` header. With an https [`origin`](Self::origin), a request for an http URL fails.
+    /// The backend's address replaces the URL's host, so it is also the name for TLS and, unless the request
+    /// has one, for the `Host` header. With an https [`origin`](Self::origin), a request for an http URL
+    /// fails.
     ///
-    /// A call ends after 30 s even if `client` has a longer timeout, because reqwest does not show it. For more time, set
-    /// [`timeout`](Self::timeout) too.
+    /// A call ends after 30 s even if `client` has a longer timeout, because reqwest does not show it. For
+    /// more time, set [`timeout`](Self::timeout) too.
     #[cfg(feature = "reqwest")]
     pub fn reqwest(self, client: super::reqwest::Client) -> Self {
         use quorate_resilience::http_middleware::internal::Reqwest;
@@ -167,7 +175,8 @@ impl Builder {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for an invalid setting or address, and the errors of [`Balancer::new`] and [`Balancer::update`].
+    /// [`Error::Config`] for an invalid setting or address, and the errors of [`Balancer::new`] and
+    /// [`Balancer::update`].
     pub fn backends<A: Display>(
         self,
         list: impl IntoIterator<Item: Into<Backend<A>>>,
@@ -196,10 +205,11 @@ impl Builder {
 
     /// Creates a client that follows a stream of address lists.
     ///
-    /// Requests wait for the first list for up to [`ClientConfig::attempt_timeout`]. An invalid address is logged and
-    /// left out. See [`Balancer::follow`] for the rest.
+    /// Requests wait for the first list for up to [`ClientConfig::attempt_timeout`]. An invalid address is
+    /// logged and left out. See [`Balancer::follow`] for the rest.
     ///
-    /// A stream that ends counts as a fixed list. For service discovery, use [`follow_source`](Self::follow_source).
+    /// A stream that ends counts as a fixed list. For service discovery, use
+    /// [`follow_source`](Self::follow_source).
     ///
     /// # Errors
     ///

@@ -63,13 +63,15 @@ impl Shared {
     ) -> impl Future<Output = Result<Response<ResponseBody>, ClientError>> {
         let start = Instant::now();
         let is_grpc = internal::is_grpc(&head.headers);
-        // A forwarded request has the version of its caller's connection, which says nothing about the backends.
+        // A forwarded request has the version of its caller's connection, which says nothing about the
+        // backends.
         head.version = if self.is_http2_only || is_grpc { Version::HTTP_2 } else { Version::HTTP_11 };
         let limit = internal::grpc_timeout(&head.headers).or(limit);
         async move {
             let is_declared = (self.is_idempotent)(&head);
             let is_read = internal::is_read(&head.method, &head.headers, is_declared);
-            // A proxy cannot know whether the backend honours its caller's `Idempotency-Key` (RFC 9110, section 9.2.2).
+            // A proxy cannot know whether the backend honours its caller's `Idempotency-Key` (RFC 9110,
+            // section 9.2.2).
             let is_idempotent = match head.extensions.remove() {
                 Some(Forwarded) => head.method.is_idempotent(),
                 None => internal::is_idempotent(&head.method, &head.headers),
@@ -108,7 +110,8 @@ fn check_path(head: &Parts) -> Result<(), &'static str> {
 }
 
 impl Call<'_> {
-    /// The time by which the response head must arrive. For a gRPC call without a limit, it stays ahead of the clock.
+    /// The time by which the response head must arrive. For a gRPC call without a limit, it stays ahead of
+    /// the clock.
     pub(super) fn deadline(&self) -> Instant {
         match self.caller_deadline {
             Some(deadline) => deadline,

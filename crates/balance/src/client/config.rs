@@ -5,7 +5,8 @@ use quorate_resilience::BudgetConfig;
 
 use crate::{Config, Error, Policy};
 
-/// Configuration for a [`Client`](super::Client). A [`Policy`] or [`Config`] converts into one with the other defaults.
+/// Configuration for a [`Client`](super::Client). A [`Policy`] or [`Config`] converts into one with the other
+/// defaults.
 ///
 /// With serde, each field is optional, unknown fields are errors, and durations are text such as `"250ms"`.
 ///
@@ -16,37 +17,41 @@ use crate::{Config, Error, Policy};
 pub struct ClientConfig {
     /// The policy, outlier detection and the timing of health checks.
     pub balancer: Config,
-    /// Maximum attempts including the first, at least 1. Leaving an unreachable backend for an untried one uses none. Default: 3.
+    /// Maximum attempts including the first, at least 1. Leaving an unreachable backend for an untried one
+    /// uses none. Default: 3.
     pub attempts: u32,
-    /// Time for all attempts to get a response head, 1 ms to 1 day. It starts again while a request body is uploaded, but not
-    /// for a repeat. A request's `grpc-timeout` replaces it, and covers the response body too. Default: 30 s, or
-    /// `attempt_timeout` if that is longer, and none for gRPC.
+    /// Time for all attempts to get a response head, 1 ms to 1 day. It starts again while a request body is
+    /// uploaded, but not for a repeat. A request's `grpc-timeout` replaces it, and covers the response body
+    /// too. Default: 30 s, or `attempt_timeout` if that is longer, and none for gRPC.
     ///
-    /// Assigning it 30 s changes nothing. To limit gRPC calls to exactly 30 s, use a file or the [builder](super::Builder::timeout).
+    /// Assigning it 30 s changes nothing. To limit gRPC calls to exactly 30 s, use a file or the
+    /// [builder](super::Builder::timeout).
     pub timeout: Duration,
-    /// How long a backend may be silent before the response head, or within a body of known length, 1 ms to 1 day. The attempt is
-    /// then cancelled. A shorter one leaves a frozen backend sooner, but also a slow one.
+    /// How long a backend may be silent before the response head, or within a body of known length, 1 ms to 1
+    /// day. The attempt is then cancelled. A shorter one leaves a frozen backend sooner, but also a slow one.
     ///
-    /// By default there is none, and slow attempts are hedged. The field then holds 10 s, so assigning it 10 s changes nothing. To
-    /// cancel attempts after exactly 10 s, use a file or the [builder](super::Builder::attempt_timeout).
+    /// By default there is none, and slow attempts are hedged. The field then holds 10 s, so assigning it 10
+    /// s changes nothing. To cancel attempts after exactly 10 s, use a file or the
+    /// [builder](super::Builder::attempt_timeout).
     pub attempt_timeout: Duration,
-    /// Time to resolve, connect and finish the TLS handshake, 1 ms to 1 day. At most half of `attempt_timeout` is used.
-    /// Your own transport has its own setting. Default: 3 s.
+    /// Time to resolve, connect and finish the TLS handshake, 1 ms to 1 day. At most half of
+    /// `attempt_timeout` is used. Your own transport has its own setting. Default: 3 s.
     pub connect_timeout: Duration,
-    /// How long a response body of unknown length may be silent, up to 1 day. Default: zero, which allows any pause, as
-    /// event streams need.
+    /// How long a response body of unknown length may be silent, up to 1 day. Default: zero, which allows any
+    /// pause, as event streams need.
     pub stream_idle_timeout: Duration,
-    /// How long an HTTP/2 connection may be silent before a ping, 10 s to 1 day. Its streams fail unless the server answers
-    /// within 20 s. One without streams is closed after 90 s. Zero sends no pings. Your own transport has its
-    /// own setting. Default: 5 minutes, the shortest that gRPC servers accept by default.
+    /// How long an HTTP/2 connection may be silent before a ping, 10 s to 1 day. Its streams fail unless the
+    /// server answers within 20 s. One without streams is closed after 90 s. Zero sends no pings. Your own
+    /// transport has its own setting. Default: 5 minutes, the shortest that gRPC servers accept by default.
     pub keepalive_interval: Duration,
-    /// The retry budget. Each retry or hedge of a request that may have reached a server is charged to it. While no backend
-    /// is in service, each retry is.
+    /// The retry budget. Each retry or hedge of a request that may have reached a server is charged to it.
+    /// While no backend is in service, each retry is.
     pub budget: BudgetConfig,
-    /// Bytes of each request body that are kept for retries. A longer body is sent, but only once. Default: 1 MiB.
+    /// Bytes of each request body that are kept for retries. A longer body is sent, but only once. Default: 1
+    /// MiB.
     pub replay_limit: usize,
-    /// An idempotent request's response of at most this `Content-Length` is read before it is returned, so that a
-    /// truncated one is retried. Default: 64 KiB.
+    /// An idempotent request's response of at most this `Content-Length` is read before it is returned, so
+    /// that a truncated one is retried. Default: 64 KiB.
     pub response_buffer: usize,
     pub(super) chosen: Chosen,
 }
@@ -93,7 +98,8 @@ impl ClientConfig {
         self.balancer.check()
     }
 
-    /// Notes the fields that the user has changed, and lets a long attempt timeout extend the default call timeout.
+    /// Notes the fields that the user has changed, and lets a long attempt timeout extend the default call
+    /// timeout.
     pub(super) fn resolve_timeouts(&mut self) {
         let default = Self::default();
         self.chosen.timeout |= self.timeout != default.timeout;

@@ -26,7 +26,8 @@ struct State {
     address: Authority,
     dialer: Arc<Dialer>,
     transport: ArcSwap<Transport>,
-    /// The local ports of connections that have carried a response. hyper does not say whether a connection was reused.
+    /// The local ports of connections that have carried a response. hyper does not say whether a connection
+    /// was reused.
     used_ports: Mutex<BTreeSet<u16>>,
     /// How long callers have waited and then given up, since the last response.
     abandoned: Mutex<Duration>,
@@ -96,8 +97,9 @@ impl Endpoint {
         Uri::from_parts(parts).expect("it has all three parts")
     }
 
-    /// Completes the URI. Over HTTP/2, `Host` must equal `:authority` (RFC 9113, section 8.3.1). Another transport may take
-    /// its address or TLS name from the URI, so there `Host` yields, as a malformed one does.
+    /// Completes the URI. Over HTTP/2, `Host` must equal `:authority` (RFC 9113, section 8.3.1). Another
+    /// transport may take its address or TLS name from the URI, so there `Host` yields, as a malformed one
+    /// does.
     pub(super) fn address(&self, head: &mut Parts) {
         head.uri = self.uri(&head.uri);
         let is_http2 = head.version == Version::HTTP_2;
@@ -121,7 +123,8 @@ impl Endpoint {
         self.0.transport.load_full()
     }
 
-    /// Replaces `suspect` and its idle connections, unless another request has done so. Requests in flight continue.
+    /// Replaces `suspect` and its idle connections, unless another request has done so. Requests in flight
+    /// continue.
     pub(super) fn reconnect(&self, suspect: &Arc<Transport>) {
         let State { address, dialer, transport, .. } = &*self.0;
         if Arc::ptr_eq(&transport.load(), suspect) {

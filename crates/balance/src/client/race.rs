@@ -38,7 +38,8 @@ enum AfterError {
 }
 
 impl Call<'_> {
-    /// Sends the request, and hedges it while it is slow. It fails when no open attempt is left that could succeed.
+    /// Sends the request, and hedges it while it is slow. It fails when no open attempt is left that could
+    /// succeed.
     pub(super) async fn race(&mut self, pick: Pick<Endpoint>) -> Result<Response<ResponseBody>, Failed> {
         let mut race = Race::default();
         let mut open = OpenAttempts::default();

@@ -45,7 +45,8 @@ pub(super) type Connect = Arc<dyn Fn(&Authority, &ClientConfig) -> Transport + S
 
 /// A hyper connector that opens TCP connections to one backend, whatever the URI's host.
 ///
-/// [`Builder::tls`](super::Builder::tls) wraps it in a TLS connector, which takes the server name from the URI.
+/// [`Builder::tls`](super::Builder::tls) wraps it in a TLS connector, which takes the server name from the
+/// URI.
 #[derive(Clone, Debug)]
 pub struct Connector {
     tcp: HttpConnector,
@@ -86,9 +87,11 @@ impl Transport {
         })
     }
 
-    /// Two pools: requests of version 2, which include gRPC calls, need HTTP/2 even without TLS to negotiate it.
+    /// Two pools: requests of version 2, which include gRPC calls, need HTTP/2 even without TLS to negotiate
+    /// it.
     ///
-    /// hyper finds a connection by `:authority`. So requests that take it from `Host` have two more pools for each host and TLS name.
+    /// hyper finds a connection by `:authority`. So requests that take it from `Host` have two more pools for
+    /// each host and TLS name.
     pub(super) fn from_connector<C>(connector: C, config: &ClientConfig) -> Self
     where
         C: Service<Uri, Error: Into<BoxError>, Future: Send> + Clone + Send + Sync + 'static,

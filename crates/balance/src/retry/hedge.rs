@@ -33,9 +33,11 @@ impl Hedging {
 }
 
 impl<T> Retries<'_, T> {
-    /// Turns on [hedges](Self::next_hedge). Call it before the first [`pick`](Self::pick), and only for an idempotent request.
+    /// Turns on [hedges](Self::next_hedge). Call it before the first [`pick`](Self::pick), and only for an
+    /// idempotent request.
     ///
-    /// Each attempt waits for its share of `call_timeout`, and for at least 10 s, before the next one starts beside it.
+    /// Each attempt waits for its share of `call_timeout`, and for at least 10 s, before the next one starts
+    /// beside it.
     pub fn enable_hedges(&mut self, call_timeout: Option<Duration>) {
         self.hedging = Some(Hedging {
             delay: hedge_delay(call_timeout, self.retrier.policy.config().attempts),
@@ -48,9 +50,10 @@ impl<T> Retries<'_, T> {
 
     /// Waits until another attempt should start beside the open ones, and picks its backend.
     ///
-    /// Poll it together with the open attempts, and let a [`Race`](super::Race) choose among their results. A hedge uses an attempt,
-    /// the retry budget and a [token](crate::manual::client#hedges), and goes to a backend that is in service. It waits while one of
-    /// the last three is missing. The future stays pending if no attempt is left, or without [`enable_hedges`](Self::enable_hedges).
+    /// Poll it together with the open attempts, and let a [`Race`](super::Race) choose among their results. A
+    /// hedge uses an attempt, the retry budget and a [token](crate::manual::client#hedges), and goes to a
+    /// backend that is in service. It waits while one of the last three is missing. The future stays pending
+    /// if no attempt is left, or without [`enable_hedges`](Self::enable_hedges).
     ///
     /// # Cancel safety
     ///
@@ -59,7 +62,8 @@ impl<T> Retries<'_, T> {
         self.next_hedge_after(|_| Some(Instant::now())).await
     }
 
-    /// Records that an attempt has failed while others are still open. The next hedge is then due at once, if a backend is untried.
+    /// Records that an attempt has failed while others are still open. The next hedge is then due at once, if
+    /// a backend is untried.
     ///
     /// Call it in place of [`retry`](Self::retry).
     pub fn hedge_failed(&mut self, failure: Failure) {
@@ -79,7 +83,8 @@ impl<T> Retries<'_, T> {
         }
     }
 
-    /// `earliest` gets the hedge delay. It returns when the request's body allows a hedge, or `None` if it allows none.
+    /// `earliest` gets the hedge delay. It returns when the request's body allows a hedge, or `None` if it
+    /// allows none.
     pub(crate) async fn next_hedge_after(
         &mut self,
         earliest: impl Fn(Duration) -> Option<Instant>,
@@ -91,7 +96,8 @@ impl<T> Retries<'_, T> {
             match earliest(hedging.delay).filter(|_| self.attempts.may_hedge()) {
                 None => hedging.due = None,
                 Some(earliest) if earliest > Instant::now() => hedging.due = Some(earliest),
-                // A refill wakes one request, which may have no use for the token. So the others ask again too.
+                // A refill wakes one request, which may have no use for the token. So the others ask again
+                // too.
                 Some(_) if !can_pay => {
                     let _ = timeout(HEDGE_RECHECK, poll_fn(|cx| hedging.account.poll_token(cx))).await;
                 }

@@ -8,10 +8,11 @@ use quorate_resilience::route::{self, Standing};
 
 use super::Retries;
 
-/// Chooses the result among an attempt and its [hedges](Retries::next_hedge), by the client's [rules](crate::manual::client#hedges).
+/// Chooses the result among an attempt and its [hedges](Retries::next_hedge), by the client's
+/// [rules](crate::manual::client#hedges).
 ///
-/// A hedge's error, such as 409 for a duplicate, must not end a request whose earlier attempt may still succeed. So a race holds
-/// such a response, and returns it only if no earlier attempt gets one.
+/// A hedge's error, such as 409 for a duplicate, must not end a request whose earlier attempt may still
+/// succeed. So a race holds such a response, and returns it only if no earlier attempt gets one.
 ///
 /// ```
 /// use http::{Method, Response};

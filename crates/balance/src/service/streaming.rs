@@ -13,7 +13,8 @@ use tower_service::Service;
 use super::{Balance, BoxError, ResponseFuture};
 use crate::{Balancer, Pick, Policy};
 
-/// A [`Balance`] for HTTP whose requests are in flight until the response body ends; see [`Balance::until_body_ends`].
+/// A [`Balance`] for HTTP whose requests are in flight until the response body ends; see
+/// [`Balance::until_body_ends`].
 pub struct StreamingBalance<S: Service<R>, R>(Balance<S, R>);
 
 pin_project! {
@@ -25,9 +26,11 @@ pin_project! {
 }
 
 impl<T: Send + Sync + 'static> Pick<T> {
-    /// Keeps the request in flight until `body` ends or is dropped, and records a body error or a gRPC server's failure in the trailers.
+    /// Keeps the request in flight until `body` ends or is dropped, and records a body error or a gRPC
+    /// server's failure in the trailers.
     ///
-    /// It calls [`responded`](Self::responded). If the status is a failure, call [`failure`](Self::failure) first.
+    /// It calls [`responded`](Self::responded). If the status is a failure, call [`failure`](Self::failure)
+    /// first.
     pub fn until_body_ends<B: Body>(mut self, body: B) -> GuardedBody<B> {
         self.responded();
         GuardedBody::on_end(body, move |end| match end {
@@ -48,10 +51,11 @@ impl<T> Pick<T> {
 }
 
 impl<S: Service<R, Response = Response<B>>, R, B> Balance<S, R> {
-    /// Counts each request until its response body ends or is dropped, at the cost of one allocation. Call it last.
+    /// Counts each request until its response body ends or is dropped, at the cost of one allocation. Call it
+    /// last.
     ///
-    /// An open stream then counts as load and keeps [`Drain::idle`](crate::Drain::idle) waiting. A body that breaks off
-    /// is a failure of its backend. Latency is still the time to the response head.
+    /// An open stream then counts as load and keeps [`Drain::idle`](crate::Drain::idle) waiting. A body that
+    /// breaks off is a failure of its backend. Latency is still the time to the response head.
     pub fn until_body_ends(self) -> StreamingBalance<S, R> {
         StreamingBalance(self)
     }

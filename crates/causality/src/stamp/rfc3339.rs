@@ -13,8 +13,9 @@ use crate::Error;
 impl HybridStamp {
     /// Formats the timestamp as RFC 3339 in UTC, with nine decimals. `{:#}` does the same without allocating.
     ///
-    /// The counter becomes a fraction of the millisecond, so no information is lost and the text sorts like the
-    /// timestamps. RFC 3339 ends with the year 9999; later years get ISO 8601's `+` and five digits, and do not sort.
+    /// The counter becomes a fraction of the millisecond, so no information is lost and the text sorts like
+    /// the timestamps. RFC 3339 ends with the year 9999; later years get ISO 8601's `+` and five digits, and
+    /// do not sort.
     ///
     /// ```
     /// use quorate_clocks::hybrid::HybridStamp;
@@ -26,8 +27,8 @@ impl HybridStamp {
         format!("{self:#}")
     }
 
-    /// Parses an RFC 3339 date and time with any offset. The fraction of a millisecond becomes the counter, rounded
-    /// down. A leap second becomes the last timestamp of the second before it.
+    /// Parses an RFC 3339 date and time with any offset. The fraction of a millisecond becomes the counter,
+    /// rounded down. A leap second becomes the last timestamp of the second before it.
     ///
     /// # Errors
     ///

@@ -13,8 +13,8 @@ use crate::{Dot, Error};
 /// A vector clock: one process's actor ID and its [`VersionVector`].
 ///
 /// Call [`tick`](Self::tick) for a local or send event, attach [`stamp`](Self::stamp) to messages, and call
-/// [`receive`](Self::receive) when one arrives. Comparing two timestamps shows whether one event happened before the
-/// other or they are concurrent.
+/// [`receive`](Self::receive) when one arrives. Comparing two timestamps shows whether one event happened
+/// before the other or they are concurrent.
 ///
 /// ```
 /// use quorate_clocks::{Causality, StoreId, VectorClock};
@@ -44,8 +44,8 @@ impl VectorClock {
         Self { actor, index: 0, vector: VersionVector::new() }
     }
 
-    /// Restores a clock after a restart. `vector` must count all of this actor's events that a peer may have seen, so
-    /// persist it before sending.
+    /// Restores a clock after a restart. `vector` must count all of this actor's events that a peer may have
+    /// seen, so persist it before sending.
     pub const fn resume(actor: StoreId, vector: VersionVector) -> Self {
         Self { actor, index: 0, vector }
     }
@@ -104,8 +104,8 @@ impl VectorClock {
         self.vector.compare(stamp)
     }
 
-    /// Marks `actor` as retired; see [`VersionVector::retire`]. A clock that retires its own actor cannot record more
-    /// events.
+    /// Marks `actor` as retired; see [`VersionVector::retire`]. A clock that retires its own actor cannot
+    /// record more events.
     ///
     /// # Errors
     ///
@@ -121,7 +121,8 @@ impl VectorClock {
     ///
     /// # Errors
     ///
-    /// [`Error::Retired`] if this clock's own actor is listed, or the clock [predates](Retired::admit) the settlement.
+    /// [`Error::Retired`] if this clock's own actor is listed, or the clock [predates](Retired::admit) the
+    /// settlement.
     pub fn compact(&mut self, retired: &Retired) -> Result<usize, Error> {
         if retired.contains(self.actor) {
             return Err(Error::Retired { actor: self.actor });
@@ -129,8 +130,8 @@ impl VectorClock {
         retired.compact(&mut self.vector)
     }
 
-    /// Encodes the actor (16 bytes) and the vector (as [`VersionVector::to_bytes`]). Persist this before sending the
-    /// current timestamp.
+    /// Encodes the actor (16 bytes) and the vector (as [`VersionVector::to_bytes`]). Persist this before
+    /// sending the current timestamp.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_store(&mut out, self.actor);

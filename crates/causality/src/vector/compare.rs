@@ -1,6 +1,7 @@
 //! Compares two vectors.
 //!
-//! `compare_entries` is the general algorithm. The rest are fast paths for vectors with the same actors, which is the usual case.
+//! `compare_entries` is the general algorithm. The rest are fast paths for vectors with the same actors,
+//! which is the usual case.
 
 use core::cmp::Ordering;
 
@@ -130,8 +131,8 @@ fn compare_heap(a: &Entries, b: &Entries) -> Causality {
     if a.counts() == b.counts() { Causality::Equal } else { compare_counts(a.counts(), b.counts()) }
 }
 
-/// Compares block by block while the actors are the same. An equal block costs two memory comparisons, and the loop ends as soon as the
-/// vectors are known to be concurrent.
+/// Compares block by block while the actors are the same. An equal block costs two memory comparisons, and
+/// the loop ends as soon as the vectors are known to be concurrent.
 fn compare_blocks(a: &Entries, b: &Entries) -> Causality {
     let a_actors = a.actors();
     let b_actors = b.actors();
@@ -192,7 +193,8 @@ fn compare_counts(a: &[Count], b: &[Count]) -> Causality {
     Causality::of(pairs().any(|(a, b)| exceeds(*b, *a)), pairs().any(|(a, b)| exceeds(*a, *b)))
 }
 
-/// Compares the entries from `start` on, as in a merge join. The actors before `start` must be the same in both.
+/// Compares the entries from `start` on, as in a merge join. The actors before `start` must be the same in
+/// both.
 #[inline(never)]
 fn compare_entries(a: &Entries, b: &Entries, start: usize) -> Causality {
     let a_actors = a.actors();

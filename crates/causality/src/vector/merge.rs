@@ -3,7 +3,8 @@
 use super::compare::{LANES, join};
 use super::entries::{Count, Entries, INLINE, Inline, RETIRED};
 
-/// Raises the counts of `mine` to those of `theirs`. If the actors differ, it changes nothing and returns false.
+/// Raises the counts of `mine` to those of `theirs`. If the actors differ, it changes nothing and returns
+/// false.
 #[inline]
 pub(super) fn merge_same(mine: &mut Entries, theirs: &Entries) -> bool {
     if let Some((actors, counts, theirs)) = mine.inline_mut(theirs) {

@@ -13,10 +13,10 @@ use crate::{DottedSet, Error};
 
 /// A list of retired actors and their final counts, used to prune version vectors safely.
 ///
-/// Pruning by age or size makes a version look older than, or concurrent with, an unpruned one, which loses or
-/// resurrects data. Pruning preserves order only when all copies have the retirement mark and the same count.
-/// [`settle`](Self::settle) finds such actors, [`compact`](Self::compact) prunes them, and [`admit`](Self::admit)
-/// rejects stale vectors. [`DottedSet::compact`] and `CausalBuffer::compact` check and
+/// Pruning by age or size makes a version look older than, or concurrent with, an unpruned one, which loses
+/// or resurrects data. Pruning preserves order only when all copies have the retirement mark and the same
+/// count. [`settle`](Self::settle) finds such actors, [`compact`](Self::compact) prunes them, and
+/// [`admit`](Self::admit) rejects stale vectors. [`DottedSet::compact`] and `CausalBuffer::compact` check and
 /// prune their own vectors.
 ///
 /// # Distribute the list first
@@ -24,23 +24,25 @@ use crate::{DottedSet, Error};
 /// A node without the list misorders pruned vectors, so prune in two phases. (Causal buffers
 /// freeze instead.)
 ///
-/// 1. Settle, and send the list to all nodes. A node that has it compares compacted copies of local and incoming
-///    vectors, but still stores and sends the full vectors.
+/// 1. Settle, and send the list to all nodes. A node that has it compares compacted copies of local and
+///    incoming vectors, but still stores and sends the full vectors.
 /// 2. After all nodes have persisted the list, each prunes the vectors that it stores and sends.
 ///
 /// # After pruning
 ///
-/// Only this list still records the retirement. Keep it as long as the data, check incoming vectors against it, and do
-/// not record events for an actor that it [`contains`](Self::contains). A causal buffer makes these checks itself.
+/// Only this list still records the retirement. Keep it as long as the data, check incoming vectors against
+/// it, and do not record events for an actor that it [`contains`](Self::contains). A causal buffer makes
+/// these checks itself.
 ///
-/// A vector from before the actor's first event looks like a pruned one and cannot be rejected. A node that missed the
-/// settlement or was restored from backup must therefore fetch fresh state.
+/// A vector from before the actor's first event looks like a pruned one and cannot be rejected. A node that
+/// missed the settlement or was restored from backup must therefore fetch fresh state.
 ///
 /// # Limits
 ///
-/// A list applies either to vectors that count the same events or to [sets](Self::settle_sets) and their contexts. You
-/// must be able to collect all copies. If clients hold copies, keep the retired entries, at 24 bytes each. The list
-/// uses as much memory as a [`VersionVector`] and holds at most [`ACTORS_MAX`](Self::ACTORS_MAX) actors.
+/// A list applies either to vectors that count the same events or to [sets](Self::settle_sets) and their
+/// contexts. You must be able to collect all copies. If clients hold copies, keep the retired entries, at 24
+/// bytes each. The list uses as much memory as a [`VersionVector`] and holds at most
+/// [`ACTORS_MAX`](Self::ACTORS_MAX) actors.
 ///
 /// # Example
 ///
@@ -101,9 +103,9 @@ impl Retired {
 
     /// Adds the actors that are safe to prune, and returns the number added.
     ///
-    /// An actor is added (settled) if all `copies` mark it as retired with the same count. Pass all existing copies of
-    /// the vector, including the local one. Passing none adds nothing. An actor at [`VersionVector::COUNT_MAX`], which
-    /// implies corruption or forgery, is skipped.
+    /// An actor is added (settled) if all `copies` mark it as retired with the same count. Pass all existing
+    /// copies of the vector, including the local one. Passing none adds nothing. An actor at
+    /// [`VersionVector::COUNT_MAX`], which implies corruption or forgery, is skipped.
     ///
     /// # Errors
     ///
@@ -117,9 +119,9 @@ impl Retired {
 
     /// Like [`settle`](Self::settle), for all copies of a [`DottedSet`].
     ///
-    /// An actor is skipped if any copy holds one of its values, which would look new to a pruned copy. Final counts are
-    /// not recorded: a set checks each value by its dot, so a lower count is harmless if the retirement mark is
-    /// present. The list cannot be merged with a list for vectors.
+    /// An actor is skipped if any copy holds one of its values, which would look new to a pruned copy. Final
+    /// counts are not recorded: a set checks each value by its dot, so a lower count is harmless if the
+    /// retirement mark is present. The list cannot be merged with a list for vectors.
     ///
     /// # Errors
     ///
@@ -139,8 +141,8 @@ impl Retired {
     ///
     /// # Errors
     ///
-    /// - [`Error::Retired`] if the lists disagree on a final count, which means that a settlement missed some copies.
-    ///   Also if one list is for [sets](Self::settle_sets) and the other for vectors.
+    /// - [`Error::Retired`] if the lists disagree on a final count, which means that a settlement missed some
+    ///   copies. Also if one list is for [sets](Self::settle_sets) and the other for vectors.
     /// - [`Error::TooManyActors`] if the result is too large.
     pub fn merge(&mut self, other: &Self) -> Result<usize, Error> {
         let mixed = !self.is_empty() && self.is_of_sets() != other.is_of_sets();
@@ -155,7 +157,8 @@ impl Retired {
         Ok(self.len() - before)
     }
 
-    /// Checks `vector` with [`admit`](Self::admit), prunes the listed actors from it and returns the number pruned.
+    /// Checks `vector` with [`admit`](Self::admit), prunes the listed actors from it and returns the number
+    /// pruned.
     ///
     /// # Errors
     ///
@@ -167,13 +170,13 @@ impl Retired {
         Ok(before - vector.len())
     }
 
-    /// Checks that an incoming vector does not predate the settlement. [`compact`](Self::compact) it before comparing
-    /// or merging it.
+    /// Checks that an incoming vector does not predate the settlement. [`compact`](Self::compact) it before
+    /// comparing or merging it.
     ///
     /// # Errors
     ///
-    /// [`Error::Retired`] if the vector has a listed actor as active, or with a count other than its final one. The
-    /// sender must fetch fresh state.
+    /// [`Error::Retired`] if the vector has a listed actor as active, or with a count other than its final
+    /// one. The sender must fetch fresh state.
     pub fn admit(&self, vector: &VersionVector) -> Result<(), Error> {
         for (actor, count) in vector.0.iter() {
             let is_stale = match self.actors.0.count(actor) {
@@ -197,8 +200,8 @@ impl Retired {
         }
     }
 
-    /// Encodes the list as [`VersionVector::to_bytes`] does, with all actors retired. A list for sets stores the
-    /// maximum count for each.
+    /// Encodes the list as [`VersionVector::to_bytes`] does, with all actors retired. A list for sets stores
+    /// the maximum count for each.
     pub fn to_bytes(&self) -> Vec<u8> {
         self.actors.to_bytes()
     }

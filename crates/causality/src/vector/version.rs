@@ -12,11 +12,12 @@ use super::entries::{COUNT_MAX, Count, Entries, INLINE, RETIRED};
 use super::merge::merge_same;
 use crate::{Dot, Error};
 
-/// A version vector: the number of known events per actor, which is the causal history of an event or version.
+/// A version vector: the number of known events per actor, which is the causal history of an event or
+/// version.
 ///
-/// An actor is a [`StoreId`], which identifies a node's durable state. A restarted node keeps its ID, and a node with a
-/// wiped disk needs a new one. An actor must persist its count before using it, because a rolled-back count reuses
-/// event IDs.
+/// An actor is a [`StoreId`], which identifies a node's durable state. A restarted node keeps its ID, and a
+/// node with a wiped disk needs a new one. An actor must persist its count before using it, because a
+/// rolled-back count reuses event IDs.
 ///
 /// An absent actor equals one with zero events in comparisons and hashing.
 ///
@@ -37,9 +38,9 @@ use crate::{Dot, Error};
 ///
 /// # Cost
 ///
-/// 208 bytes, with no allocation for up to eight ([`INLINE`](Self::INLINE)) actors. Larger vectors keep all entries on
-/// the heap, at 24 bytes per actor plus up to as much spare capacity: nine actors use 384 heap bytes. Comparing,
-/// merging and inserting a new actor take linear time.
+/// 208 bytes, with no allocation for up to eight ([`INLINE`](Self::INLINE)) actors. Larger vectors keep all
+/// entries on the heap, at 24 bytes per actor plus up to as much spare capacity: nine actors use 384 heap
+/// bytes. Comparing, merging and inserting a new actor take linear time.
 #[doc(alias("causal context", "vector timestamp"))]
 #[derive(Clone)]
 pub struct VersionVector(pub(crate) Entries);
@@ -57,8 +58,8 @@ impl VersionVector {
         Self(Entries::new())
     }
 
-    /// Creates a vector from `(actor, count)` pairs in any order, in O(n log n). Skips zero counts and keeps the
-    /// largest count of a repeated actor.
+    /// Creates a vector from `(actor, count)` pairs in any order, in O(n log n). Skips zero counts and keeps
+    /// the largest count of a repeated actor.
     ///
     /// # Errors
     ///
@@ -70,7 +71,8 @@ impl VersionVector {
             if count > COUNT_MAX {
                 return Err(Error::Exhausted);
             }
-            // The first few are inserted directly, which needs no allocation. Inserting many would take quadratic time.
+            // The first few are inserted directly, which needs no allocation. Inserting many would take
+            // quadratic time.
             if vector.len() < INLINE {
                 vector.raise(actor, count)?;
             } else if count > 0 {
@@ -100,15 +102,16 @@ impl VersionVector {
         self.get(dot.actor()) >= dot.counter()
     }
 
-    /// Detects rollback or ID reuse: checks that `seen` counts no more events from `actor` than its own vector, `self`.
+    /// Detects rollback or ID reuse: checks that `seen` counts no more events from `actor` than its own
+    /// vector, `self`.
     ///
     /// Vector clocks and causal buffers do this automatically. Call it yourself before
     /// [`DottedSet::sync`](crate::DottedSet::sync).
     ///
     /// # Errors
     ///
-    /// [`Error::ActorReused`] if `seen` counts more. The actor's state was lost or rolled back, or two nodes share its
-    /// `StoreId`.
+    /// [`Error::ActorReused`] if `seen` counts more. The actor's state was lost or rolled back, or two nodes
+    /// share its `StoreId`.
     #[doc(alias("rollback detection"))]
     #[inline]
     pub fn vouch(&self, actor: StoreId, seen: &Self) -> Result<(), Error> {
@@ -199,8 +202,8 @@ impl VersionVector {
         Self(both)
     }
 
-    /// Returns the entries that are ahead of `base`. Merging them into `base` equals merging all of `self`, so a peer
-    /// that has `base` needs only this delta.
+    /// Returns the entries that are ahead of `base`. Merging them into `base` equals merging all of `self`,
+    /// so a peer that has `base` needs only this delta.
     #[must_use]
     pub fn delta_since(&self, base: &Self) -> Self {
         let mut delta = Entries::new();
@@ -220,8 +223,8 @@ impl VersionVector {
 
     /// Marks `actor` as retired, so that it cannot record more events, and returns its event count.
     ///
-    /// Merging spreads the mark, and an old vector cannot clear it. The entry stays, because removing it would misorder
-    /// versions. Use [`Retired`](crate::Retired) to prune it safely.
+    /// Merging spreads the mark, and an old vector cannot clear it. The entry stays, because removing it
+    /// would misorder versions. Use [`Retired`](crate::Retired) to prune it safely.
     ///
     /// # Errors
     ///
@@ -317,8 +320,8 @@ impl VersionVector {
         self.0.find(actor.get()).is_ok()
     }
 
-    /// The entries from `start` on that count more events than `known` does, in one pass over both vectors. Each item has the entry's
-    /// index, its last event, and the count in `known`.
+    /// The entries from `start` on that count more events than `known` does, in one pass over both vectors.
+    /// Each item has the entry's index, its last event, and the count in `known`.
     #[inline]
     #[doc(hidden)]
     pub fn beyond<'a>(

@@ -8,8 +8,8 @@ use crate::Error;
 use crate::wire::{Reader, put_store, put_varint};
 
 impl VersionVector {
-    /// Encodes the number of actors, then each actor in order with `2 * count`, plus 1 if it is retired. Numbers are
-    /// varints, so the header takes 1 to 3 bytes and an entry 17 to 25.
+    /// Encodes the number of actors, then each actor in order with `2 * count`, plus 1 if it is retired.
+    /// Numbers are varints, so the header takes 1 to 3 bytes and an entry 17 to 25.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(3 + 19 * self.len());
         self.write_to(&mut out);

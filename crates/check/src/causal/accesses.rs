@@ -34,8 +34,8 @@ impl Accesses {
     pub(super) fn gather(history: &History) -> Result<Self, CausalError> {
         let operations = history.operations();
         let mut order: Vec<usize> = (0..operations.len()).collect();
-        // An unknown write may take effect after its process's later operations, so it forms a process of its own. It
-        // still follows that process's earlier operations.
+        // An unknown write may take effect after its process's later operations, so it forms a process of its
+        // own. It still follows that process's earlier operations.
         let is_unknown = |id: usize| matches!(operations[id].reply, Reply::Unknown);
         order.sort_by_key(|id| (is_unknown(*id), operations[*id].process, operations[*id].invoked, *id));
         let mut objects: FastMap<&Value, usize> = FastMap::default();

@@ -1,7 +1,8 @@
 use super::BadPatternKind;
 use super::accesses::{Accesses, Edges};
 
-/// A vector clock for each operation: how many operations of each process are in its causal past, itself included.
+/// A vector clock for each operation: how many operations of each process are in its causal past, itself
+/// included.
 pub(super) struct VectorClocks {
     width: usize,
     counts: Vec<u32>,
@@ -66,8 +67,8 @@ impl Accesses {
                 }
             }
         }
-        // Each operation that the topological sort left has a predecessor that is also left, so walking backwards ends
-        // in a cycle.
+        // Each operation that the topological sort left has a predecessor that is also left, so walking
+        // backwards ends in a cycle.
         let mut before = vec![None; self.list.len()];
         for (at, targets) in outgoing.iter().enumerate().filter(|(at, _)| incoming[*at] > 0) {
             for target in targets {
@@ -95,8 +96,8 @@ impl Accesses {
         })
     }
 
-    /// Finds a read of a value that was overwritten in the read's causal past. `process` limits this to one process's
-    /// reads.
+    /// Finds a read of a value that was overwritten in the read's causal past. `process` limits this to one
+    /// process's reads.
     pub(super) fn stale_read(
         &self,
         clocks: &VectorClocks,
@@ -137,7 +138,8 @@ impl Accesses {
         }
     }
 
-    /// Computes each process's happened-before order by adding the edges that its reads imply, up to a fixed point.
+    /// Computes each process's happened-before order by adding the edges that its reads imply, up to a fixed
+    /// point.
     pub(super) fn memory(&self, causal_order: &VectorClocks) -> Option<(BadPatternKind, Vec<usize>)> {
         for (process, own) in self.processes.iter().enumerate() {
             let Some(last) = own.clone().last() else { continue };

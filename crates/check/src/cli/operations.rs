@@ -334,7 +334,8 @@ const EFFORT: u64 = 30_000_000;
 const LINE_MAX: usize = 161;
 /// The maximum number of differing items to print.
 const DIFFERENT_MAX: usize = 8;
-/// How far before the previous match to look for an appended piece: `NEAR_BYTES` plus `NEAR_PIECES` times its length.
+/// How far before the previous match to look for an appended piece: `NEAR_BYTES` plus `NEAR_PIECES` times its
+/// length.
 const NEAR_BYTES: usize = 256;
 const NEAR_PIECES: usize = 16;
 /// The maximum number of missing pieces to look for. Each takes a pass over the whole string.

@@ -118,7 +118,8 @@ fn models() -> impl Iterator<Item = (&'static str, Target)> {
     ])
 }
 
-/// Parses a name into its value. Deriving `ValueEnum` instead would put clap into the public API of these types.
+/// Parses a name into its value. Deriving `ValueEnum` instead would put clap into the public API of these
+/// types.
 fn one_of<T: Copy + Send + Sync + 'static>(
     choices: impl IntoIterator<Item = (&'static str, T)>,
 ) -> impl TypedValueParser<Value = T> {

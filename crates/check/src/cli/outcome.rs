@@ -65,8 +65,8 @@ impl Outcome {
         Self { picture: options.picture.is_some().then(|| svg(&title)), ..self }
     }
 
-    /// Prints the outcome, writes its diagram and returns the exit status. A closed pipe is ignored, because the status
-    /// still carries the verdict.
+    /// Prints the outcome, writes its diagram and returns the exit status. A closed pipe is ignored, because
+    /// the status still carries the verdict.
     pub(super) fn emit(&self, options: &Options) -> ExitCode {
         let picture = options.picture.as_ref().zip(self.picture.as_ref()).and_then(|(path, svg)| {
             let failed = |error| warn(&format!("cannot write diagram {}: {error}", path.display()));

@@ -7,8 +7,8 @@ use super::prepare::Item;
 use super::sources::{NONE, OPEN, Sources, Time};
 
 /// A chain of writes and their reads that no other write can interrupt. Only its earliest response and latest
-/// invocation matter for ordering blocks (Gibbons and Korach, "Testing Shared Memories", SIAM J. Comput. 1997, section
-/// 4).
+/// invocation matter for ordering blocks (Gibbons and Korach, "Testing Shared Memories", SIAM J. Comput.
+/// 1997, section 4).
 #[derive(Clone, Copy, Debug)]
 struct Block {
     /// The block's range in `Blocks::sequence`.
@@ -23,8 +23,8 @@ struct Blocks {
     sequence: Vec<u32>,
 }
 
-/// Decides a history from its reads-from relation: returns an order or a few conflicting operations. Returns `None` if
-/// the relation is ambiguous, and guessing it fails within `effort_max`.
+/// Decides a history from its reads-from relation: returns an order or a few conflicting operations. Returns
+/// `None` if the relation is ambiguous, and guessing it fails within `effort_max`.
 pub(super) fn decide<M: Model>(
     model: &M,
     history: &[Operation<M::Input, M::Output>],
@@ -75,7 +75,8 @@ pub(super) fn decide<M: Model>(
     }
     let order = blocks.arrange();
     let order = with_negative_reads(&times, &roles.each, order)?;
-    // Replay the order: the model's roles may be wrong, and so may a guess that causes no conflict between blocks.
+    // Replay the order: the model's roles may be wrong, and so may a guess that causes no conflict between
+    // blocks.
     let mut state = model.initial();
     for op in &order {
         let span = &spans[*op as usize];
@@ -174,8 +175,8 @@ impl Blocks {
         })
     }
 
-    /// Orders all operations. Forward blocks are in time order. Any other block follows the forward blocks whose
-    /// earliest response precedes its latest invocation.
+    /// Orders all operations. Forward blocks are in time order. Any other block follows the forward blocks
+    /// whose earliest response precedes its latest invocation.
     fn arrange(&self) -> Vec<u32> {
         let mut forward: Vec<u64> =
             self.all.iter().filter(|block| block.is_forward()).map(|block| block.finish.0).collect();
@@ -202,8 +203,8 @@ impl Blocks {
 }
 
 impl Block {
-    /// Whether this is a forward zone, which must span `finish` to `start`. Any other block can be linearized at one
-    /// instant.
+    /// Whether this is a forward zone, which must span `finish` to `start`. Any other block can be linearized
+    /// at one instant.
     fn is_forward(&self) -> bool {
         self.finish.0 < self.start.0
     }
@@ -242,8 +243,8 @@ impl Readers {
     }
 }
 
-/// Inserts each negative read ([`Role::Avoids`]) at the earliest position where the state is not the one that it
-/// excludes.
+/// Inserts each negative read ([`Role::Avoids`]) at the earliest position where the state is not the one that
+/// it excludes.
 fn with_negative_reads(times: &[Time], roles: &[Role], order: Vec<u32>) -> Option<Vec<u32>> {
     let mut negative_reads: Vec<(u64, u32, u32)> = roles
         .iter()
@@ -257,7 +258,8 @@ fn with_negative_reads(times: &[Time], roles: &[Role], order: Vec<u32>) -> Optio
         return Some(order);
     }
     negative_reads.sort_unstable();
-    // For each position: the state there, the earliest response from there on, and the latest invocation up to there.
+    // For each position: the state there, the earliest response from there on, and the latest invocation up
+    // to there.
     let mut states = vec![0; order.len() + 1];
     let mut ends = vec![u64::MAX; order.len() + 1];
     let mut begins = vec![0; order.len()];

@@ -18,8 +18,8 @@ impl<M: Model> Search<'_, M> {
         self.frames.push(Frame { at: self.at, trail: self.trail.len() as u32, first, next: first });
     }
 
-    /// Collects the in-flight operations that are not yet linearized. Of identical operations, only the first to return
-    /// is a candidate: it can swap places with any of the others in a valid order.
+    /// Collects the in-flight operations that are not yet linearized. Of identical operations, only the first
+    /// to return is a candidate: it can swap places with any of the others in a valid order.
     fn collect(&mut self) {
         let first = self.candidates.len();
         let mut from = 0;
@@ -88,7 +88,8 @@ impl<M: Model> Search<'_, M> {
             } else {
                 2
             };
-            // Optional operations come last, so that the memo first gets the configurations that subsume the others.
+            // Optional operations come last, so that the memo first gets the configurations that subsume the
+            // others.
             if candidate.returned == NEVER {
                 candidate.rank += 3;
             }
@@ -110,8 +111,8 @@ impl<M: Model> Search<'_, M> {
         })
     }
 
-    /// The lookahead target: the next observer to return that is not yet linearized. `None` if no operation is
-    /// [`Effect::Grow`].
+    /// The lookahead target: the next observer to return that is not yet linearized. `None` if no operation
+    /// is [`Effect::Grow`].
     fn next_observer(&self) -> Option<u32> {
         let prepared = &self.prepared;
         if !prepared.grows {
@@ -129,8 +130,8 @@ impl<M: Model> Search<'_, M> {
         }
     }
 
-    /// Whether `state` must be overwritten before it is read: no growth of it satisfies the next observer, or any
-    /// observer invoked before that one returns. All such states are equivalent.
+    /// Whether `state` must be overwritten before it is read: no growth of it satisfies the next observer, or
+    /// any observer invoked before that one returns. All such states are equivalent.
     pub(super) fn is_unobservable(&mut self, state: u32) -> bool {
         let Some(target) = self.next_observer().filter(|_| self.prepared.is_blind) else { return false };
         let returned = self.prepared.operations[target as usize].returned;
@@ -165,7 +166,8 @@ impl<M: Model> Search<'_, M> {
         sees
     }
 
-    /// Whether growth alone can still reach the state that `target` observed, after `operation` produced `after`.
+    /// Whether growth alone can still reach the state that `target` observed, after `operation` produced
+    /// `after`.
     fn stays_reachable(&mut self, operation: u32, after: u32, target: u32, is_reachable: bool) -> bool {
         let class = self.class(target);
         match self.lookahead.read(after, class) {
@@ -182,8 +184,8 @@ impl<M: Model> Search<'_, M> {
         }
     }
 
-    /// Finds the operations that can be linearized before `target` returns and could make its observed state reachable
-    /// again.
+    /// Finds the operations that can be linearized before `target` returns and could make its observed state
+    /// reachable again.
     fn restorer(&mut self, target: Option<u32>) -> Restorer {
         let Some(target) = target else { return Restorer::Several };
         let returned = self.prepared.operations[target as usize].returned;

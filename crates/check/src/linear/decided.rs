@@ -89,7 +89,8 @@ pub(super) fn locate<M: Model>(
         }
         false
     };
-    // The wrong response is usually a read's, and large reads are few. So find the read first, then look just before it.
+    // The wrong response is usually a read's, and large reads are few. So find the read first, then look just
+    // before it.
     let Some(last) = returns.len().checked_sub(1) else { return violation };
     let reads: Vec<usize> =
         (0..last).filter(|place| prepared.effect(returns[*place]) == Effect::Observe).collect();

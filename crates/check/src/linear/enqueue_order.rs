@@ -5,13 +5,13 @@ use super::prepare::{NEVER, Prepared};
 
 /// The enqueue order implied by dequeues.
 ///
-/// For unique items, if `a`'s dequeue returned before `b`'s began, `a` was enqueued first (Henzinger, Sezgin and
-/// Vafeiadis, "Aspect-Oriented Linearizability Proofs", CONCUR 2013, section 4). The n-th item enqueued must also have
-/// a dequeue that can be the n-th.
+/// For unique items, if `a`'s dequeue returned before `b`'s began, `a` was enqueued first (Henzinger, Sezgin
+/// and Vafeiadis, "Aspect-Oriented Linearizability Proofs", CONCUR 2013, section 4). The n-th item enqueued
+/// must also have a dequeue that can be the n-th.
 #[derive(Clone, Debug)]
 pub(super) struct EnqueueOrder {
-    /// For each enqueue, the earliest event at which its item's dequeue can have been invoked. It is [`NEVER`] if the
-    /// item cannot have been dequeued, and 0 if the item is not unique.
+    /// For each enqueue, the earliest event at which its item's dequeue can have been invoked. It is
+    /// [`NEVER`] if the item cannot have been dequeued, and 0 if the item is not unique.
     dequeue_invoked: Vec<u32>,
     /// The enqueues of unique items whose dequeues returned, as (dequeue's response event, enqueue), sorted.
     taken: Vec<(u32, u32)>,
@@ -48,7 +48,8 @@ impl EnqueueOrder {
         prepared: &Prepared,
     ) -> Option<Self> {
         let mut items: FastMap<M::Output, Item> = FastMap::default();
-        // The invocation and response events of the dequeues, and the invocations of those with unknown responses.
+        // The invocation and response events of the dequeues, and the invocations of those with unknown
+        // responses.
         let mut invoked_events = Vec::new();
         let mut returned_events = Vec::new();
         let mut unknown = Vec::new();

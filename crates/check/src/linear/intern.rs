@@ -1,8 +1,8 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, Hash, Hasher};
 
-/// A fast hasher for in-process tables whose iteration order is not observed: one rotate, XOR and multiply per word. A
-/// final mix spreads all bits into the low ones.
+/// A fast hasher for in-process tables whose iteration order is not observed: one rotate, XOR and multiply
+/// per word. A final mix spreads all bits into the low ones.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct FastHasher(u64);
 
@@ -52,8 +52,8 @@ pub(crate) fn vec_bytes<T>(items: &Vec<T>) -> usize {
     capacity * size_of::<T>() * if items.len() > capacity - capacity / 16 { 2 } else { 1 }
 }
 
-/// The memory to reserve for a hash table of `bytes`. When it is about to grow, that includes the next table, of twice
-/// the size.
+/// The memory to reserve for a hash table of `bytes`. When it is about to grow, that includes the next table,
+/// of twice the size.
 const fn table_bytes(count: usize, capacity: usize, bytes: usize) -> usize {
     if count > capacity - capacity / 16 { 3 * bytes } else { bytes }
 }

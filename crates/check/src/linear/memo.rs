@@ -2,9 +2,9 @@ use super::intern::{Seen, vec_bytes};
 
 /// The cache of visited configurations (Lowe's memoization): dead ends, and those on the current path.
 ///
-/// A mask records which optional operations are linearized, and a key records the rest. A configuration subsumes
-/// another with the same key if its mask is a subset, because it allows every continuation that the other does. So the
-/// smaller masks are kept.
+/// A mask records which optional operations are linearized, and a key records the rest. A configuration
+/// subsumes another with the same key if its mask is a subset, because it allows every continuation that the
+/// other does. So the smaller masks are kept.
 #[derive(Clone, Debug)]
 pub(super) struct Memo {
     keys: Seen,

@@ -13,10 +13,11 @@ use super::{Budget, Violation, objects};
 #[doc(alias = "counterexample")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Minimal {
-    /// The operation IDs in invocation order, or in search order for [`whole`](Self::whole). The operation that cannot
-    /// be ordered is last.
+    /// The operation IDs in invocation order, or in search order for [`whole`](Self::whole). The operation
+    /// that cannot be ordered is last.
     pub operations: Vec<usize>,
-    /// Operations whose responses are irrelevant. They are kept because other operations observed their effects.
+    /// Operations whose responses are irrelevant. They are kept because other operations observed their
+    /// effects.
     pub optional: Vec<usize>,
     /// Whether minimization finished within its limits.
     pub complete: bool,
@@ -24,7 +25,8 @@ pub struct Minimal {
     pub start: Option<Start>,
 }
 
-/// The quiescent point at which a counterexample starts. Only operations that never returned are in flight there.
+/// The quiescent point at which a counterexample starts. Only operations that never returned are in flight
+/// there.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Start {
     /// The last operation that returned before this point.
@@ -42,8 +44,8 @@ impl Minimal {
         Self { operations, optional: Vec::new(), complete: false, start: None }
     }
 
-    /// Formats the [`start`](Self::start) and up to the last 40 operations, one per line. If there are more, the
-    /// [`optional`](Self::optional) ones are omitted. `name` describes an operation.
+    /// Formats the [`start`](Self::start) and up to the last 40 operations, one per line. If there are more,
+    /// the [`optional`](Self::optional) ones are omitted. `name` describes an operation.
     pub fn lines(&self, name: impl Fn(OperationId) -> String) -> Vec<String> {
         let pending = self.start.as_ref().map_or(&[][..], |start| &start.pending);
         let more = pending.len().saturating_sub(PENDING_MAX);
@@ -77,8 +79,8 @@ impl Minimal {
         more.into_iter().chain(before).chain(start).chain(omitted).chain(operations).chain(larger).collect()
     }
 
-    /// Returns two lines that show where the invalid response first differs from the most similar state or response.
-    /// Empty if they share at most 16 leading characters.
+    /// Returns two lines that show where the invalid response first differs from the most similar state or
+    /// response. Empty if they share at most 16 leading characters.
     pub fn contrast<I, O: Display>(&self, history: &History<I, O>) -> Vec<String> {
         let response = |id: &OperationId| history.operations()[*id].output().map(ToString::to_string);
         let Some(wrong) = self.operations.last().and_then(response) else { return Vec::new() };
@@ -108,16 +110,16 @@ impl Start {
 
 /// Minimizes a linearizability violation.
 ///
-/// It discards responses and reads while the remainder still has no valid order. Both only relax constraints, so the
-/// result proves that the whole history is invalid. It then drops operations that no other depends on. If that is
-/// shorter, the result starts at a quiescent point ([`Start`]).
+/// It discards responses and reads while the remainder still has no valid order. Both only relax constraints,
+/// so the result proves that the whole history is invalid. It then drops operations that no other depends on.
+/// If that is shorter, the result starts at a quiescent point ([`Start`]).
 ///
-/// A long history of a [`Queue`](crate::Queue), [`Set`](crate::Set), [`AppendList`](crate::AppendList) or appended
-/// [`Kv`](crate::Kv) string can instead be reduced to a few items. The result then has the operations on these items, and the
-/// reads that contradict them. Ignore the other items in those reads.
+/// A long history of a [`Queue`](crate::Queue), [`Set`](crate::Set), [`AppendList`](crate::AppendList) or
+/// appended [`Kv`](crate::Kv) string can instead be reduced to a few items. The result then has the
+/// operations on these items, and the reads that contradict them. Ignore the other items in those reads.
 ///
-/// `effort` limits the events visited; 10 million take about a second. The effort is also limited to O(n log n) for n
-/// operations. If it runs out, the result is correct but may not be minimal.
+/// `effort` limits the events visited; 10 million take about a second. The effort is also limited to O(n log
+/// n) for n operations. If it runs out, the result is correct but may not be minimal.
 ///
 /// ```
 /// use quorate_check::{Budget, Call, History, Register, Value, Verdict, linearizable, minimal};
@@ -144,8 +146,8 @@ pub fn minimal<M: Model>(
     minimal_with_format(model, history, violation, &budget, |state, _| model.spell(state))
 }
 
-/// [`minimal`] with a custom state formatter. `spell` also gets the remaining operations, so that it can print only the
-/// parts of the state that they access.
+/// [`minimal`] with a custom state formatter. `spell` also gets the remaining operations, so that it can
+/// print only the parts of the state that they access.
 pub(crate) fn minimal_with_format<M: Model>(
     model: &M,
     history: &History<M::Input, M::Output>,
@@ -164,7 +166,8 @@ pub(crate) fn minimal_with_format<M: Model>(
         left = shrink.effort;
     }
     let mut start_points = start_points(model, operations, &items);
-    // Only a later start can improve on a projection, and finding its states takes a search of all that precedes it.
+    // Only a later start can improve on a projection, and finding its states takes a search of all that
+    // precedes it.
     start_points.retain(|place| best.is_none() || (*place > 0 && items.len() <= EXACT_MAX));
     for (tried, place) in start_points.iter().enumerate() {
         let share = left / (start_points.len() - tried) as u64;

@@ -72,8 +72,8 @@ pub(super) struct Class {
     /// Whether the response is unknown.
     pub(super) unknown: bool,
     pub(super) effect: Effect,
-    /// If the response is unknown, the class's operations have adjacent slots in invocation order. This is the
-    /// exclusive end of that range.
+    /// If the response is unknown, the class's operations have adjacent slots in invocation order. This is
+    /// the exclusive end of that range.
     pub(super) slots_end: u32,
 }
 
@@ -189,8 +189,8 @@ fn order<I, O>(history: &[Operation<I, O>], operations: &mut [Prep]) -> Vec<u32>
     times.into_iter().map(|(_, event)| event).collect()
 }
 
-/// Assigns reusable slots to the operations that return, then a permanent slot to each other one. Returns the number of
-/// reusable slots and the total.
+/// Assigns reusable slots to the operations that return, then a permanent slot to each other one. Returns the
+/// number of reusable slots and the total.
 fn assign_slots(operations: &mut [Prep], classes: &mut [Class], events: &[u32]) -> (usize, usize) {
     let mut free = Vec::new();
     let mut returning = 0;

@@ -1,15 +1,16 @@
 //! Reduces a collection's invalid history to the operations on a few items.
 //!
-//! This is delta debugging (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", IEEE TSE 2002)
-//! over [`Model::project`]. Each step that succeeds also shortens the reads, so the sizes of the attempts decrease
-//! geometrically and their sum is linear.
+//! This is delta debugging (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", IEEE
+//! TSE 2002) over [`Model::project`]. Each step that succeeds also shortens the reads, so the sizes of the
+//! attempts decrease geometrically and their sum is linear.
 
 use super::super::history::{Operation, OperationId, Reply};
 use super::super::minimization::{Attempt, delta_debug};
 use super::super::model::{Model, Span};
 use super::prepare::Item;
 
-/// Operations with projected responses, in invocation order. Each one's `process` is its ID in the whole history.
+/// Operations with projected responses, in invocation order. Each one's `process` is its ID in the whole
+/// history.
 pub(super) type Projected<M> = Vec<Operation<<M as Model>::Input, <M as Model>::Output>>;
 
 /// Copies the items, which are in invocation order.
@@ -33,8 +34,8 @@ pub(super) fn id<I, O>(operation: &Operation<I, O>) -> OperationId {
     operation.process as OperationId
 }
 
-/// Drops items and reads while `is_invalid` holds, which returns `None` to stop. Returns whether nothing more can be
-/// dropped.
+/// Drops items and reads while `is_invalid` holds, which returns `None` to stop. Returns whether nothing more
+/// can be dropped.
 pub(super) fn reduce<M: Model>(
     model: &M,
     operations: &mut Projected<M>,

@@ -5,9 +5,9 @@ use super::super::model::Model;
 use super::search::Search;
 
 impl<M: Model> Search<'_, M> {
-    /// A randomized, incomplete search. At a dead end, it backtracks a random distance and makes another choice. So it
-    /// soon revises the early choices that a depth-first search revises last, but it cannot prove that no order exists.
-    /// Returns whether it found an order.
+    /// A randomized, incomplete search. At a dead end, it backtracks a random distance and makes another
+    /// choice. So it soon revises the early choices that a depth-first search revises last, but it cannot
+    /// prove that no order exists. Returns whether it found an order.
     pub(super) fn randomized_search(&mut self, limit: u64, bytes: usize) -> bool {
         let mut rng = Rng::from_seed(limit);
         let mut backtrack = Backtrack::new(self.prepared.operations.len());
@@ -28,7 +28,8 @@ impl<M: Model> Search<'_, M> {
         true
     }
 
-    /// Linearizes the best candidate, or a random one with probability 1 / `one_in`. Returns false if there is none.
+    /// Linearizes the best candidate, or a random one with probability 1 / `one_in`. Returns false if there
+    /// is none.
     fn choose(&mut self, one_in: usize, rng: &mut Rng) -> bool {
         let Some(frame) = self.frames.last() else { return false };
         let at = frame.at;
@@ -47,7 +48,8 @@ impl<M: Model> Search<'_, M> {
         true
     }
 
-    /// Pops `steps` frames, then more until one has a choice of candidates. Returns false if no frame is left.
+    /// Pops `steps` frames, then more until one has a choice of candidates. Returns false if no frame is
+    /// left.
     fn unwind(&mut self, mut steps: usize) -> bool {
         loop {
             let Some(frame) = self.frames.pop() else { return false };

@@ -6,8 +6,8 @@ use super::prepare::Prepared;
 use super::state_bytes;
 use super::table::Table;
 
-/// A resumable depth-first search for a linearization of one object's operations: the algorithm of Wing and Gong, with
-/// Lowe's memoization and just-in-time linearization.
+/// A resumable depth-first search for a linearization of one object's operations: the algorithm of Wing and
+/// Gong, with Lowe's memoization and just-in-time linearization.
 pub(super) struct Search<'a, M: Model> {
     pub(super) model: &'a M,
     pub(super) history: &'a [Operation<M::Input, M::Output>],
@@ -17,13 +17,14 @@ pub(super) struct Search<'a, M: Model> {
     states_bytes: usize,
     measure_at: u64,
     steps: Table,
-    /// Caches of [`Model::foresees`] by state and observer class, and of [`Model::may_restore`] by pair of classes.
+    /// Caches of [`Model::foresees`] by state and observer class, and of [`Model::may_restore`] by pair of
+    /// classes.
     pub(super) lookahead: Table,
     pub(super) restorers: Table,
     /// The operation that occupies each slot.
     pub(super) slots: Vec<u32>,
-    /// Bitsets by slot. Operations in flight are `open`. Of those, `done` are linearized, `observing` are read-only and
-    /// `arbitrary` are [`Effect::Any`].
+    /// Bitsets by slot. Operations in flight are `open`. Of those, `done` are linearized, `observing` are
+    /// read-only and `arbitrary` are [`Effect::Any`].
     pub(super) open: Vec<u64>,
     pub(super) done: Vec<u64>,
     pub(super) observing: Vec<u64>,
@@ -39,7 +40,8 @@ pub(super) struct Search<'a, M: Model> {
     memo: Memo,
     key: Vec<u64>,
     mask: Vec<u64>,
-    /// For each class, the configuration in which it last became a candidate, and its index among those candidates.
+    /// For each class, the configuration in which it last became a candidate, and its index among those
+    /// candidates.
     pub(super) marks: Vec<(u64, u32)>,
     pub(super) configurations: u64,
     best: Best,
@@ -71,8 +73,8 @@ pub(super) struct Candidate {
     pub(super) returned: u32,
 }
 
-/// The partial order that reached the latest event. It shares its first `common` operations with the trail, so an
-/// update copies only the rest.
+/// The partial order that reached the latest event. It shares its first `common` operations with the trail,
+/// so an update copies only the rest.
 #[derive(Default)]
 struct Best {
     at: u32,
@@ -89,8 +91,8 @@ impl<'a, M: Model> Search<'a, M> {
         Self::begin(model, history, prepared, model.initial())
     }
 
-    /// Starts a search from a non-initial state. It uses no enqueue order, because a queue may then hold items that
-    /// none of these operations enqueued.
+    /// Starts a search from a non-initial state. It uses no enqueue order, because a queue may then hold
+    /// items that none of these operations enqueued.
     pub(super) fn from(
         model: &'a M,
         history: &'a [Operation<M::Input, M::Output>],
@@ -161,8 +163,8 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// Returns the final states of all linearizations. Returns `None` if that takes more than `limit` configurations or
-    /// `bytes` of memory, or if there are more than `count` states.
+    /// Returns the final states of all linearizations. Returns `None` if that takes more than `limit`
+    /// configurations or `bytes` of memory, or if there are more than `count` states.
     pub(super) fn all_states(&mut self, limit: u64, bytes: usize, count: usize) -> Option<Vec<M::State>> {
         let mut found: Vec<u32> = Vec::new();
         loop {
@@ -260,8 +262,8 @@ impl<'a, M: Model> Search<'a, M> {
         self.prepared.operations[operation as usize].id
     }
 
-    /// Advances to the next response of an operation that is not linearized, and returns that operation. Returns `None`
-    /// at the end of the history.
+    /// Advances to the next response of an operation that is not linearized, and returns that operation.
+    /// Returns `None` at the end of the history.
     pub(super) fn forward(&mut self) -> Option<u32> {
         while let Some(event) = self.prepared.events.get(self.at as usize) {
             let operation = event / 2;
@@ -301,8 +303,8 @@ impl<'a, M: Model> Search<'a, M> {
         self.state = after;
     }
 
-    /// Linearizes `operation`, then each in-flight read that is legal in the new state. This loses no solution: a read
-    /// changes nothing, so it can be moved here from any later position.
+    /// Linearizes `operation`, then each in-flight read that is legal in the new state. This loses no
+    /// solution: a read changes nothing, so it can be moved here from any later position.
     pub(super) fn apply(&mut self, operation: u32, after: u32) {
         let before = self.state;
         self.linearize(operation, after);
@@ -353,8 +355,8 @@ impl<'a, M: Model> Search<'a, M> {
         (number != ILLEGAL).then_some(number)
     }
 
-    /// Backtracks to the last frame with an untried candidate, and linearizes that candidate. Returns false if there is
-    /// none.
+    /// Backtracks to the last frame with an untried candidate, and linearizes that candidate. Returns false
+    /// if there is none.
     fn try_next(&mut self) -> bool {
         while let Some(frame) = self.frames.last_mut() {
             if frame.next as usize == self.candidates.len() {

@@ -14,16 +14,16 @@ pub(super) struct Shrink<'a, M: Model> {
     operations: &'a [Operation<M::Input, M::Output>],
     blocked: OperationId,
     pub(super) effort: u64,
-    /// The configurations that a search may visit beyond a linear number. Each search that gives up lowers it, because
-    /// the next one covers nearly the same items.
+    /// The configurations that a search may visit beyond a linear number. Each search that gives up lowers
+    /// it, because the next one covers nearly the same items.
     allowance: u64,
     /// The memory limit of each search.
     bytes: usize,
     complete: bool,
     /// The object's possible states before the items.
     states: Vec<M::State>,
-    /// The last operation to return before the items, and the operations pending then. `None` if the items start from
-    /// the initial state.
+    /// The last operation to return before the items, and the operations pending then. `None` if the items
+    /// start from the initial state.
     start: Option<(OperationId, Vec<OperationId>)>,
 }
 
@@ -49,8 +49,8 @@ impl<'a, M: Model> Shrink<'a, M> {
         }
     }
 
-    /// Minimizes the items from the initial state. If they have an order, the violation lies after the blocked
-    /// operation, so this minimizes the `whole` history of the object instead.
+    /// Minimizes the items from the initial state. If they have an order, the violation lies after the
+    /// blocked operation, so this minimizes the `whole` history of the object instead.
     pub(super) fn refute(&mut self, items: &[Item], whole: &[Item]) -> Vec<Item> {
         let mut items = self.known_when_blocked(items);
         let mut has_order = self.has_order(&items);
@@ -62,9 +62,9 @@ impl<'a, M: Model> Shrink<'a, M> {
         if self.complete { self.minimize(items) } else { items }
     }
 
-    /// Minimizes the items from `place` on, which must be invalid from every state that is possible there. Returns
-    /// `None` if that cannot be decided or they are valid. They can be valid because a pending operation may count
-    /// twice: in the starting state, and again after it.
+    /// Minimizes the items from `place` on, which must be invalid from every state that is possible there.
+    /// Returns `None` if that cannot be decided or they are valid. They can be valid because a pending
+    /// operation may count twice: in the starting state, and again after it.
     pub(super) fn refute_from(&mut self, items: &[Item], place: usize) -> Option<Vec<Item>> {
         let (before, after) = items.split_at(place);
         // Every attempt from a later state is a search. For many items, a decision procedure is much cheaper.
@@ -92,8 +92,8 @@ impl<'a, M: Model> Shrink<'a, M> {
         self.model.project(&[], &|_| true)?;
         let known = self.known_when_blocked(items);
         let mut best: Option<Minimal> = None;
-        // Later responses can show with a few items what the first wrong one shows only with many. So the first attempt
-        // gets only the effort that a short counterexample takes.
+        // Later responses can show with a few items what the first wrong one shows only with many. So the
+        // first attempt gets only the effort that a short counterexample takes.
         for (items, share) in
             [(&known[..], SEARCH_MAX + FIRST_EFFORT * known.len() as u64), (whole, u64::MAX)]
         {
@@ -147,7 +147,8 @@ impl<'a, M: Model> Shrink<'a, M> {
     fn decide_prepared(&self, items: &[Item], prepared: &Prepared) -> Option<bool> {
         let spans = decided::spans(self.operations, prepared);
         match self.model.decide_quickly(&spans) {
-            // In a long history, a wrong claim is cheaper than its verification: it only keeps more operations.
+            // In a long history, a wrong claim is cheaper than its verification: it only keeps more
+            // operations.
             Decision::Order(order)
                 if items.len() > EXACT_MAX || decided::is_linearization(self.model, &spans, &order) =>
             {
@@ -167,7 +168,8 @@ impl<'a, M: Model> Shrink<'a, M> {
         left.map(|_| cost)
     }
 
-    /// Discards the responses after the blocked one, because they may depend on operations invoked after all the items.
+    /// Discards the responses after the blocked one, because they may depend on operations invoked after all
+    /// the items.
     fn known_when_blocked(&self, items: &[Item]) -> Vec<Item> {
         let end = self.operations.get(self.blocked).and_then(Operation::returned).unwrap_or(u64::MAX);
         self.without_responses(items, |place| self.operations[items[place].id].returned() > Some(end))

@@ -4,8 +4,8 @@ use quorate_core::Rng;
 
 use super::super::roles::{Role, Roles};
 
-/// An operation's invocation and response times. Time 0 is reserved for the initial state. An operation that never
-/// returned ends at [`OPEN`].
+/// An operation's invocation and response times. Time 0 is reserved for the initial state. An operation that
+/// never returned ends at [`OPEN`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Time {
     pub(super) begin: u64,
@@ -43,8 +43,8 @@ pub(super) struct Sources {
     needs: Vec<u32>,
     finished: Lists,
     unknown: Lists,
-    /// The response times of completed writes in ascending order, each with the latest invocation among the writes up
-    /// to it.
+    /// The response times of completed writes in ascending order, each with the latest invocation among the
+    /// writes up to it.
     completed: Vec<(u64, u64)>,
     /// The number of operations visited while revising guesses.
     pub(super) effort: usize,
@@ -91,8 +91,8 @@ impl Sources {
         Ok(this)
     }
 
-    /// Assigns an operation its source if only one version is possible. If that proves that an unknown write took
-    /// effect, continues with that writer.
+    /// Assigns an operation its source if only one version is possible. If that proves that an unknown write
+    /// took effect, continues with that writer.
     fn infer_source(&mut self, times: &[Time], mut op: u32) -> Result<(), u32> {
         while self.needs[op as usize] != NONE {
             let (first, second) = {
@@ -126,7 +126,8 @@ impl Sources {
         writer
     }
 
-    /// The versions that an operation could have read: completed writes, then unknown ones, each latest first.
+    /// The versions that an operation could have read: completed writes, then unknown ones, each latest
+    /// first.
     fn candidates(&self, times: &[Time], op: u32) -> impl Iterator<Item = u32> + '_ {
         let time = times[op as usize];
         let finished_count = self.completed.partition_point(|(end, _)| *end < time.begin);
@@ -141,8 +142,8 @@ impl Sources {
             })
     }
 
-    /// Assigns each ambiguous operation the version that best fits the times of its known readers. Returns false if one
-    /// has no candidate.
+    /// Assigns each ambiguous operation the version that best fits the times of its known readers. Returns
+    /// false if one has no candidate.
     pub(super) fn guess(&mut self, times: &[Time]) -> bool {
         let mut waiting = self.ambiguous.clone();
         waiting.sort_unstable_by_key(|op| std::cmp::Reverse((times[*op as usize].end, *op)));
@@ -175,7 +176,8 @@ impl Sources {
             })
     }
 
-    /// Assigns another version to one of the conflicting operations. Returns false if none has an alternative.
+    /// Assigns another version to one of the conflicting operations. Returns false if none has an
+    /// alternative.
     pub(super) fn guess_again(&mut self, times: &[Time], conflict: Vec<u32>, rng: &mut Rng) -> bool {
         let involved = self.with_support(conflict);
         let mut is_ambiguous = vec![false; self.seen.len()];
@@ -409,8 +411,8 @@ impl Lists {
         self.starts.windows(2).any(|pair| pair[1] - pair[0] > 1)
     }
 
-    /// The versions of `state` whose writes were invoked by `end`, latest first. Stops once all remaining writes
-    /// returned before `overwritten`.
+    /// The versions of `state` whose writes were invoked by `end`, latest first. Stops once all remaining
+    /// writes returned before `overwritten`.
     fn before<'a>(
         &'a self,
         versions: &'a [Version],

@@ -1,7 +1,7 @@
 use super::intern::{FastMap, map_bytes, vec_bytes};
 
-/// A cache keyed by state and class. The first states have dense rows, because most histories have few states. The
-/// others share a hash map.
+/// A cache keyed by state and class. The first states have dense rows, because most histories have few
+/// states. The others share a hash map.
 pub(super) struct Table {
     classes: usize,
     rows: Vec<u32>,

@@ -20,8 +20,8 @@ impl Dice {
     }
 }
 
-/// Generates up to nine operations whose times often tie, some with unknown outcomes. The responses come from running
-/// them in index order, but `respond` is asked for a wrong one in one of eight calls.
+/// Generates up to nine operations whose times often tie, some with unknown outcomes. The responses come from
+/// running them in index order, but `respond` is asked for a wrong one in one of eight calls.
 fn random_history<M>(
     model: &M,
     dice: &mut Dice,
@@ -51,7 +51,8 @@ where
         .collect()
 }
 
-/// Checks the block algorithm against the search. Returns how many histories it found (valid, invalid, undecided).
+/// Checks the block algorithm against the search. Returns how many histories it found (valid, invalid,
+/// undecided).
 fn compare<M>(
     model: &M,
     seeds: u64,
@@ -245,7 +246,8 @@ fn violations_found_without_a_search_have_real_counterexamples() {
     );
 }
 
-/// Checks that a valid history is also valid from each later start point, given the states that are possible there.
+/// Checks that a valid history is also valid from each later start point, given the states that are possible
+/// there.
 fn is_never_refuted<M>(model: &M, call: impl Fn(&mut Dice, u64) -> Call)
 where
     M: Model<Input = Call, Output = Value>,

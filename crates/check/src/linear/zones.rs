@@ -6,8 +6,8 @@ use super::prepare::{Item, Prepared};
 use super::search::{Progress, Search};
 use super::{Verdict, Violation};
 
-/// A write and the reads of its value. No other write can come between them, so only the cluster's earliest response
-/// and latest invocation matter (Gibbons and Korach 1997, section 4).
+/// A write and the reads of its value. No other write can come between them, so only the cluster's earliest
+/// response and latest invocation matter (Gibbons and Korach 1997, section 4).
 #[derive(Clone, Copy, Default)]
 struct Cluster {
     write: Option<usize>,
@@ -21,8 +21,8 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Whether this is a forward zone: the register must hold the value from `finish` to `start`. In a backward zone,
-    /// all operations overlap and can be linearized at one instant.
+    /// Whether this is a forward zone: the register must hold the value from `finish` to `start`. In a
+    /// backward zone, all operations overlap and can be linearized at one instant.
     fn is_forward(&self) -> bool {
         self.finish.0 < self.start.0
     }
@@ -33,8 +33,8 @@ impl Cluster {
     }
 }
 
-/// Decides a history of reads and unique writes. Returns an order, or a few operations that have none. Returns `None`
-/// for any other kind of history.
+/// Decides a history of reads and unique writes. Returns an order, or a few operations that have none.
+/// Returns `None` for any other kind of history.
 ///
 /// For n operations, this takes O(n log n) time and O(n) memory.
 pub(super) fn decide<M: Model>(
@@ -145,8 +145,8 @@ fn conflict<I, O>(history: &[Operation<I, O>], clusters: &[Cluster]) -> Option<V
     None
 }
 
-/// Orders all operations. Forward zones are in time order. A backward zone follows the forward zones whose earliest
-/// response precedes its latest invocation.
+/// Orders all operations. Forward zones are in time order. A backward zone follows the forward zones whose
+/// earliest response precedes its latest invocation.
 fn arrange<I, O>(history: &[Operation<I, O>], clusters: &[Cluster], mut members: Members) -> Vec<usize> {
     let mut forward: Vec<u64> =
         clusters.iter().filter(|zone| zone.is_forward()).map(|zone| zone.finish.0).collect();
@@ -169,8 +169,8 @@ fn arrange<I, O>(history: &[Operation<I, O>], clusters: &[Cluster], mut members:
     members.into_iter().map(|(_, id)| id).collect()
 }
 
-/// Builds the violation for the conflicting operations in `core`. It blames the first response that leaves them no
-/// order.
+/// Builds the violation for the conflicting operations in `core`. It blames the first response that leaves
+/// them no order.
 pub(super) fn violation<M: Model>(
     model: &M,
     history: &[Operation<M::Input, M::Output>],
@@ -189,7 +189,8 @@ pub(super) fn violation<M: Model>(
     };
     let place = returns.partition_point(|(end, _)| refuted_by(*end).is_none());
     let (end, blocked) = returns.get(place).or(returns.last()).copied().unwrap_or_default();
-    // If the search gives up, or the model's hints are inconsistent, report the conflicting operations as they are.
+    // If the search gives up, or the model's hints are inconsistent, report the conflicting operations as
+    // they are.
     let mut longest = refuted_by(end).unwrap_or_else(|| core.clone());
     longest.retain(|id| *id != blocked);
     Verdict::Violated(Violation { key, longest, blocked })

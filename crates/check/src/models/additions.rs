@@ -7,8 +7,8 @@ use super::Call;
 
 type Spans<'s, 'a> = &'s [Span<'a, Call, Value>];
 
-/// Orders the reads of the whole set by size, and adds each new item between two reads. Each operation is linearized as
-/// early as possible, so if this finds no order, none exists.
+/// Orders the reads of the whole set by size, and adds each new item between two reads. Each operation is
+/// linearized as early as possible, so if this finds no order, none exists.
 pub(super) fn decide(operations: Spans<'_, '_>) -> Decision {
     let Some(SetOperations { items, mut reads, idle }) = gather(operations) else { return Decision::Unclear };
     reads.sort_by_key(|(read, op)| (read.len(), *op));

@@ -1,5 +1,5 @@
-//! Fast refutations: responses that contain a value not yet written, or lack one known to be present. Each takes
-//! O(n log n) in the number of operations and items.
+//! Fast refutations: responses that contain a value not yet written, or lack one known to be present. Each
+//! takes O(n log n) in the number of operations and items.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -104,8 +104,8 @@ pub(super) fn entries(initial: &Value, operations: Spans<'_, '_>) -> bool {
     })
 }
 
-/// Finds a string that was read but is no concatenation of the pieces, or a piece that was written or appended once but
-/// has two different predecessors.
+/// Finds a string that was read but is no concatenation of the pieces, or a piece that was written or
+/// appended once but has two different predecessors.
 pub(super) fn concatenations(initial: &Value, operations: Spans<'_, '_>) -> bool {
     let set = operations.iter().filter_map(|span| match span.call {
         Call::Write(value) | Call::Cas { new: value, .. } | Call::Append(value) => Some(value),
@@ -183,8 +183,8 @@ struct Member {
     removed: u64,
 }
 
-/// Finds a set read that has an item that was not yet added or was permanently removed, or that lacks one that was added
-/// and not yet removed.
+/// Finds a set read that has an item that was not yet added or was permanently removed, or that lacks one
+/// that was added and not yet removed.
 pub(super) fn members(operations: Spans<'_, '_>) -> bool {
     let known = lifetimes(operations);
     let mut added: Vec<(&Value, &Member)> = known.iter().map(|(item, member)| (*item, member)).collect();

@@ -1,8 +1,8 @@
 //! A decision procedure for FIFO queues.
 //!
-//! Item `a` precedes `b` if their enqueues or their dequeues are so ordered in real time, or if `a` was dequeued before
-//! `b`'s enqueue began. With unique items, any order that respects this is valid (after Henzinger, Sezgin and
-//! Vafeiadis, "Aspect-Oriented Linearizability Proofs", CONCUR 2013, section 4).
+//! Item `a` precedes `b` if their enqueues or their dequeues are so ordered in real time, or if `a` was
+//! dequeued before `b`'s enqueue began. With unique items, any order that respects this is valid (after
+//! Henzinger, Sezgin and Vafeiadis, "Aspect-Oriented Linearizability Proofs", CONCUR 2013, section 4).
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -38,11 +38,11 @@ pub(super) fn decide(operations: &[Span<'_, Call, Value>], steps_max: usize) -> 
 /// The rule for choosing the next item.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Next {
-    /// The item whose operations are invoked first, which leaves the queue empty as often as possible. If the history
-    /// is unambiguous, this finds an order whenever one exists.
+    /// The item whose operations are invoked first, which leaves the queue empty as often as possible. If the
+    /// history is unambiguous, this finds an order whenever one exists.
     Earliest,
-    /// The item whose operations have the earliest midpoint, which is the best guess for repeated items. At a dead end,
-    /// the search backtracks and tries another order.
+    /// The item whose operations have the earliest midpoint, which is the best guess for repeated items. At a
+    /// dead end, the search backtracks and tries another order.
     Middle,
 }
 
@@ -116,8 +116,8 @@ impl Fifo {
         }
     }
 
-    /// Whether more items must have left the queue unseen than unknown dequeues can have taken. An item has left if
-    /// a later one was dequeued, or if the queue was empty later.
+    /// Whether more items must have left the queue unseen than unknown dequeues can have taken. An item has
+    /// left if a later one was dequeued, or if the queue was empty later.
     fn has_lost_items(&self) -> bool {
         let mut first_enqueue = vec![u64::MAX; self.counts.len()];
         let mut unseen = Vec::new();
@@ -136,8 +136,8 @@ impl Fifo {
         })
     }
 
-    /// Whether an item's enqueue and dequeue cannot have the same rank. The operations that definitely or possibly
-    /// precede an operation bound its rank.
+    /// Whether an item's enqueue and dequeue cannot have the same rank. The operations that definitely or
+    /// possibly precede an operation bound its rank.
     fn has_rank_conflict(&self) -> bool {
         if !self.unknown.is_empty() {
             return false;
@@ -151,7 +151,8 @@ impl Fifo {
         })
     }
 
-    /// For each item, the lowest and the highest possible ranks of its operations among `ops`. Both lists are sorted.
+    /// For each item, the lowest and the highest possible ranks of its operations among `ops`. Both lists are
+    /// sorted.
     fn rank_bounds(&self, ops: &[usize]) -> Vec<(Vec<usize>, Vec<usize>)> {
         let mut returns: Vec<u64> = ops.iter().map(|op| self.times[*op].1).collect();
         returns.sort_unstable();
@@ -210,7 +211,8 @@ struct Run<'a> {
     latest: u64,
     /// The linearized items and empty dequeues, in order.
     trail: Vec<Step>,
-    /// The enqueues in flight, for each item and by their returns. Unknown ones stay in flight, so these can be many.
+    /// The enqueues in flight, for each item and by their returns. Unknown ones stay in flight, so these can
+    /// be many.
     offered: Vec<Vec<usize>>,
     spare: BinaryHeap<Reverse<(u64, usize)>>,
     in_flight: usize,

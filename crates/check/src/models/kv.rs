@@ -8,10 +8,11 @@ use super::register::changes_nothing;
 use super::rope::{PIECE_BYTES, Rope};
 use super::{Call, bounds, growth, if_outcome_matches, projection, texts};
 
-/// A key-value store model. Supports [`Call::Read`], [`Call::Write`], [`Call::Cas`] and [`Call::Append`] of text.
+/// A key-value store model. Supports [`Call::Read`], [`Call::Write`], [`Call::Cas`] and [`Call::Append`] of
+/// text.
 ///
-/// The operation's key selects the entry. An absent entry can read as [`Value::Nil`] or as an empty string, and
-/// appending creates it. Writing [`Value::Nil`] deletes it.
+/// The operation's key selects the entry. An absent entry can read as [`Value::Nil`] or as an empty string,
+/// and appending creates it. Writing [`Value::Nil`] deletes it.
 #[doc(alias = "key-value")]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Kv {

@@ -19,7 +19,8 @@ pub(super) enum Split {
 }
 
 impl<'a> Pieces<'a> {
-    /// Adds a piece and returns its number. Returns `None` if it is empty, or if there are too many distinct lengths.
+    /// Adds a piece and returns its number. Returns `None` if it is empty, or if there are too many distinct
+    /// lengths.
     pub(super) fn insert(&mut self, text: &'a str) -> Option<u32> {
         let next = self.texts.len() as u32;
         let number = *self.numbers.entry(text.as_bytes()).or_insert(next);
@@ -45,7 +46,8 @@ impl<'a> Pieces<'a> {
         let text = text.as_bytes();
         // Each step is a piece and the index of the step before it. The first is a placeholder.
         let mut steps: Vec<(u32, usize)> = vec![(0, 0)];
-        // The offsets that pieces reach, in descending order. Each has its last step, or `None` if there are several ways.
+        // The offsets that pieces reach, in descending order. Each has its last step, or `None` if there are
+        // several ways.
         let mut reached = vec![(0, Some(0))];
         while let Some((start, last)) = reached.pop() {
             if start == text.len() {

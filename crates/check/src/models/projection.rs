@@ -1,4 +1,5 @@
-//! Projects the history of a collection onto some of its items; see [`Model::project`](crate::Model::project).
+//! Projects the history of a collection onto some of its items; see
+//! [`Model::project`](crate::Model::project).
 //!
 //! The first operation on an item decides whether all operations on it are kept.
 
@@ -26,7 +27,8 @@ pub(super) fn collection(operations: Spans<'_, '_>, keeps: &dyn Fn(usize) -> boo
     let stays = |item: &&Value| is_kept.get(item) != Some(&false);
     let project = |(op, span): (usize, &Span<'_, Call, Value>)| {
         let output = match (span.call, span.output) {
-            // An unknown dequeue can take any item. One for each enqueue is enough, and the earliest can replace the others.
+            // An unknown dequeue can take any item. One for each enqueue is enough, and the earliest can
+            // replace the others.
             (Call::Dequeue, None) => enqueues.next().map(|_| None)?,
             _ if !selected[op] => return None,
             (Call::Read, Some(Value::List(items))) => Some(Value::list(items.iter().filter(stays).cloned())),

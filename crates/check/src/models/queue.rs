@@ -12,8 +12,8 @@ use super::{Call, fifo, projection};
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Queue;
 
-/// A queue's state: the enqueued items, and how many of them have been dequeued. Equality and hashing ignore the
-/// dequeued items.
+/// A queue's state: the enqueued items, and how many of them have been dequeued. Equality and hashing ignore
+/// the dequeued items.
 #[derive(Clone, Default)]
 pub struct Waiting {
     items: Sequence,

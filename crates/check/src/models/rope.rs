@@ -2,8 +2,8 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// A persistent string: an append shares the existing prefix. Equality does not depend on how the string is split into
-/// pieces.
+/// A persistent string: an append shares the existing prefix. Equality does not depend on how the string is
+/// split into pieces.
 #[derive(Clone, Default)]
 pub struct Rope {
     last: Option<Arc<Piece>>,

@@ -12,15 +12,15 @@ pub(super) enum Part {
     Idle,
 }
 
-/// An operation's invocation and response times. If the outcome is unknown, the response time is `u64::MAX` and the
-/// operation is optional.
+/// An operation's invocation and response times. If the outcome is unknown, the response time is `u64::MAX`
+/// and the operation is optional.
 pub(super) type Time = (u64, u64);
 
-/// Finds an order whose first updates are `changes`, in O(n log n). Operations must be in invocation order, and reads
-/// must have known results.
+/// Finds an order whose first updates are `changes`, in O(n log n). Operations must be in invocation order,
+/// and reads must have known results.
 ///
-/// The greedy choice is complete: each update is delayed until a response needs it, and goes to the candidate that
-/// returns first, which leaves the others available for later updates.
+/// The greedy choice is complete: each update is delayed until a response needs it, and goes to the candidate
+/// that returns first, which leaves the others available for later updates.
 pub(super) fn schedule(times: &[Time], parts: &[Part], changes: &[u32]) -> Option<Vec<usize>> {
     let kinds = changes.iter().copied().chain(parts.iter().filter_map(|part| match part {
         Part::Makes(kind) => Some(*kind),

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::super::linear::intern::FastHasher;
 use super::super::value::Value;
 
-/// A persistent list: an append shares the existing prefix, so each item is stored once however many states hold it.
-/// Indexing takes O(log n) (Myers, "An Applicative Random-Access Stack", Inf. Process. Lett. 1983).
+/// A persistent list: an append shares the existing prefix, so each item is stored once however many states
+/// hold it. Indexing takes O(log n) (Myers, "An Applicative Random-Access Stack", Inf. Process. Lett. 1983).
 #[derive(Clone, Default)]
 pub struct Sequence {
     last: Option<Arc<Link>>,
@@ -26,8 +26,8 @@ impl Sequence {
         length(self.last.as_ref())
     }
 
-    /// A polynomial hash in which the last item has the lowest power. [`super::queue`] relies on this to subtract a
-    /// prefix.
+    /// A polynomial hash in which the last item has the lowest power. [`super::queue`] relies on this to
+    /// subtract a prefix.
     pub(super) fn hash(&self) -> u64 {
         self.last.as_ref().map_or(0, |last| last.hash)
     }
@@ -107,7 +107,8 @@ pub(super) fn extended(hash: u64, item: &Value) -> u64 {
 }
 
 impl Drop for Link {
-    // Drops iteratively, because a long list would overflow the stack. Intermediate links keep jump targets alive.
+    // Drops iteratively, because a long list would overflow the stack. Intermediate links keep jump targets
+    // alive.
     fn drop(&mut self) {
         self.jump = None;
         let mut next = self.before.take();

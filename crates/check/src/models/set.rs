@@ -5,7 +5,8 @@ use super::super::value::Value;
 use super::trie::{PATH_BYTES, Trie};
 use super::{Call, additions, bounds, if_outcome_matches, projection};
 
-/// A set model, initially empty. Supports [`Call::Add`], [`Call::Remove`], [`Call::Contains`] and [`Call::Read`].
+/// A set model, initially empty. Supports [`Call::Add`], [`Call::Remove`], [`Call::Contains`] and
+/// [`Call::Read`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Set;
 
@@ -57,7 +58,8 @@ impl Model for Set {
             }
             (Call::Read, Some(Value::Nil)) => state.len() == 0,
             (Call::Contains(item) | Call::Add(item) | Call::Remove(item), Some(Value::Bool(present))) => {
-                // Additions cannot make an item absent, so an operation that missed the item needs it to be absent now.
+                // Additions cannot make an item absent, so an operation that missed the item needs it to be
+                // absent now.
                 *present || matches!(input, Call::Add(_)) || !state.contains(item)
             }
             _ => true,

@@ -10,8 +10,8 @@ use super::Call;
 use super::bounds::found;
 use super::pieces::LENGTHS_MAX;
 
-/// The roles of operations on a string entry. Returns `None` if it can hold other types or is ever cleared, which makes
-/// an empty read ambiguous.
+/// The roles of operations on a string entry. Returns `None` if it can hold other types or is ever cleared,
+/// which makes an empty read ambiguous.
 pub(super) fn roles<'a>(initial: &'a Value, operations: &[Span<'a, Call, Value>]) -> Option<Roles> {
     let mut texts = Texts::new(text(initial)?);
     for span in operations {
@@ -31,8 +31,8 @@ pub(super) fn roles<'a>(initial: &'a Value, operations: &[Span<'a, Call, Value>]
         }
     }
     let mut certain = true;
-    // Process shorter strings first. The invocations of a string's reads are a lower bound on the time of the append
-    // that extends it.
+    // Process shorter strings first. The invocations of a string's reads are a lower bound on the time of the
+    // append that extends it.
     let mut seen: Vec<(&[u8], u64)> = Vec::new();
     for span in operations {
         if let Some(value) = found(span) {
@@ -129,8 +129,8 @@ impl<'a> Texts<'a> {
         (self.ends[number as usize] == text).then_some(number)
     }
 
-    /// The version that a compare-and-set expected. A string that was never read can only have existed if its suffix
-    /// was appended.
+    /// The version that a compare-and-set expected. A string that was never read can only have existed if its
+    /// suffix was appended.
     fn expected(&mut self, text: &[u8], suffixes: &Suffixes<'a>, certain: &mut bool) -> u32 {
         self.known(text).unwrap_or_else(|| {
             *certain &= suffixes.ending(text).next().is_none();
@@ -138,8 +138,8 @@ impl<'a> Texts<'a> {
         })
     }
 
-    /// Returns the version of a string. Also numbers the prefixes that it was built from, and records the append that
-    /// produced each.
+    /// Returns the version of a string. Also numbers the prefixes that it was built from, and records the
+    /// append that produced each.
     fn find(
         &mut self,
         text: &'a [u8],
@@ -204,8 +204,8 @@ impl<'a> Suffixes<'a> {
         (self.by_length.len() <= LENGTHS_MAX).then_some(())
     }
 
-    /// Takes the append of `suffix` that can be linearized earliest at or after `from`. A tie goes to the first to
-    /// return, because the others can still be used later.
+    /// Takes the append of `suffix` that can be linearized earliest at or after `from`. A tie goes to the
+    /// first to return, because the others can still be used later.
     fn take(&mut self, suffix: &[u8], from: u64, operations: &[Span<'_, Call, Value>]) -> Option<u32> {
         let (_, appends) = self.by_length.iter_mut().find(|(length, _)| *length == suffix.len())?;
         let ops = appends.get_mut(suffix)?;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use super::super::linear::intern::FastHasher;
 use super::super::value::Value;
 
-/// A persistent set: an update copies only one path. It is a trie over the items' hashes that branches at the first bit
-/// in which they differ (Morrison, "PATRICIA", J. ACM 1968), so its shape depends only on its items.
+/// A persistent set: an update copies only one path. It is a trie over the items' hashes that branches at the
+/// first bit in which they differ (Morrison, "PATRICIA", J. ACM 1968), so its shape depends only on its
+/// items.
 #[derive(Clone, Default)]
 pub struct Trie {
     root: Option<Arc<Node>>,

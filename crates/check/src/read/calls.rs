@@ -52,8 +52,8 @@ pub(super) fn call(model: ModelName, function: &str, value: &Value) -> Result<Ca
     Ok(call)
 }
 
-/// Converts a completion's value to the output of `call`. If the model can never return such a value, `Err` describes
-/// the expected one. This keeps a history of another model from being reported as a violation.
+/// Converts a completion's value to the output of `call`. If the model can never return such a value, `Err`
+/// describes the expected one. This keeps a history of another model from being reported as a violation.
 pub(super) fn output(model: ModelName, call: &Call, completion: &Value) -> Result<Value, &'static str> {
     Ok(match call {
         Call::Dequeue if matches!(completion, Value::Word(word) if &**word == ":empty") => Value::Nil,
@@ -79,8 +79,8 @@ pub(super) fn output(model: ModelName, call: &Call, completion: &Value) -> Resul
     })
 }
 
-/// Decides whether increment responses echo the argument or give the new total. A system is assumed to be uniform, so
-/// one response that is not an echo decides for all.
+/// Decides whether increment responses echo the argument or give the new total. A system is assumed to be
+/// uniform, so one response that is not an echo decides for all.
 pub(super) fn resolve_increment_outputs(operations: &mut [Operation], increments: &[(usize, Value)]) {
     let is_sum = |(id, value): &(usize, Value)| {
         let Operation { call: Call::Increment(delta), reply: Reply::Returned { output, .. }, .. } =
@@ -106,8 +106,8 @@ pub(super) fn is_single_value_read(model: ModelName, call: &Call) -> bool {
     *call == Call::Read && matches!(model, ModelName::Register | ModelName::CasRegister | ModelName::Kv)
 }
 
-/// Whether the completion's value replaces the invocation's as the operation's argument. It does not if it is only an
-/// acknowledgement, or another kind of value.
+/// Whether the completion's value replaces the invocation's as the operation's argument. It does not if it is
+/// only an acknowledgement, or another kind of value.
 pub(super) fn replaces(model: ModelName, function: &str, invocation: &Value, completion: &Value) -> bool {
     if completion == invocation {
         return false;
@@ -132,8 +132,8 @@ pub(super) fn replaces(model: ModelName, function: &str, invocation: &Value, com
     }
 }
 
-/// Returns the operation's event whose value is missing or probably has another field name. `has_values` is whether any
-/// event of the file has a value other than nil.
+/// Returns the operation's event whose value is missing or probably has another field name. `has_values` is
+/// whether any event of the file has a value other than nil.
 pub(super) fn lacks_value<'e>(
     model: ModelName,
     (function, value): (&str, &Value),
@@ -160,9 +160,9 @@ pub(super) fn lacks_value<'e>(
     }
 }
 
-/// Whether a `fail` reports only a timeout, so that the operation may still have taken effect. A timeout marker that
-/// repeats the invocation's value does not count. Neither does the error of a transaction, which Elle treats as
-/// aborted.
+/// Whether a `fail` reports only a timeout, so that the operation may still have taken effect. A timeout
+/// marker that repeats the invocation's value does not count. Neither does the error of a transaction, which
+/// Elle treats as aborted.
 pub(super) fn is_timeout(invocation: &Event<'_>, event: &Event<'_>) -> bool {
     let cause = event.error.items().and_then(<[Value]>::first).unwrap_or(&event.error);
     let parts = event.value.items().unwrap_or(std::slice::from_ref(&event.value));
@@ -180,7 +180,8 @@ pub(super) fn needs_key_alone(model: ModelName, function: &str) -> bool {
     model == ModelName::Kv && matches!(verb(model, function), Some(Verb::Read | Verb::Delete))
 }
 
-/// Whether the function is a compare-and-set, whose keyed value is `[key [expected new]]` instead of `[key value]`.
+/// Whether the function is a compare-and-set, whose keyed value is `[key [expected new]]` instead of
+/// `[key value]`.
 pub(super) fn is_cas(model: ModelName, function: &str) -> bool {
     matches!(verb(model, function), Some(Verb::Cas))
 }

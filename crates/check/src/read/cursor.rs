@@ -74,8 +74,8 @@ impl<'a> Cursor<'a> {
         const ONES: u64 = u64::from_le_bytes([1; 8]);
         let from = self.at;
         while let Some(bytes) = self.text.as_bytes()[self.at..].first_chunk() {
-            // XOR turns matching bytes into zero. The lowest zero byte is the lowest whose top bit the subtraction
-            // newly sets.
+            // XOR turns matching bytes into zero. The lowest zero byte is the lowest whose top bit the
+            // subtraction newly sets.
             let matches_of = |byte: u8| {
                 let word = u64::from_le_bytes(*bytes) ^ (ONES * u64::from(byte));
                 word.wrapping_sub(ONES) & !word & (ONES << 7)
@@ -91,8 +91,8 @@ impl<'a> Cursor<'a> {
         self.slice(from)
     }
 
-    /// Consumes bytes while `predicate` holds. It must give the same result for all non-ASCII bytes, so that no
-    /// character is split.
+    /// Consumes bytes while `predicate` holds. It must give the same result for all non-ASCII bytes, so that
+    /// no character is split.
     #[inline]
     pub(super) fn take_while(&mut self, predicate: impl Fn(u8) -> bool) -> &'a str {
         let rest = &self.text.as_bytes()[self.at..];
@@ -126,7 +126,8 @@ impl<'a> Cursor<'a> {
         self.text.get(self.at..).unwrap_or("")
     }
 
-    /// Skips the string that starts here, without validating its escapes. Returns false if it is unterminated.
+    /// Skips the string that starts here, without validating its escapes. Returns false if it is
+    /// unterminated.
     pub(super) fn skip_string(&mut self) -> bool {
         self.skip(1);
         loop {
@@ -151,8 +152,8 @@ pub(super) fn unfinished(at: usize, what: &'static str) -> OffsetError {
     OffsetError { at, kind: ReadErrorKind::Unfinished(what) }
 }
 
-/// Whether `text` starts with a `#` or `//` comment, which no supported format defines. A `#` that is followed directly
-/// by other text is an EDN tag.
+/// Whether `text` starts with a `#` or `//` comment, which no supported format defines. A `#` that is
+/// followed directly by other text is an EDN tag.
 pub(super) fn starts_comment(text: &str) -> bool {
     match text.strip_prefix('#') {
         Some(rest) => rest.is_empty() || rest.starts_with([' ', '\t', '\r', '\n', '!']),

@@ -99,7 +99,8 @@ fn cleaned(text: &str) -> String {
             Some('\r') if !["\n", "\r\n"].iter().any(|end| chars.as_str().starts_with(end)) => {
                 clean.push('\n')
             }
-            // Each of several concatenated files may start with a byte-order mark. Elsewhere it is part of a value.
+            // Each of several concatenated files may start with a byte-order mark. Elsewhere it is part of a
+            // value.
             Some(BYTE_ORDER_MARK) if !(clean.is_empty() || clean.ends_with(['\n', '}'])) => {
                 clean.push(BYTE_ORDER_MARK)
             }

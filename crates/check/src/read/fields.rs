@@ -25,8 +25,8 @@ pub(super) enum Field {
     Unknown,
 }
 
-/// The parser's state within one event. The event itself is filled in place, because moving it takes as long as parsing
-/// it.
+/// The parser's state within one event. The event itself is filled in place, because moving it takes as long
+/// as parsing it.
 #[derive(Default)]
 pub(super) struct ParsedFields {
     pub(super) kind: bool,
@@ -161,8 +161,8 @@ pub(super) fn name_functions(events: &mut [Event<'_>]) -> Result<(), OffsetError
     }
 }
 
-/// Skips a line of other text between events. It fails if the line may be part of an event: if it names an event's
-/// field or type, or if the file ends in it with a brace unmatched.
+/// Skips a line of other text between events. It fails if the line may be part of an event: if it names an
+/// event's field or type, or if the file ends in it with a brace unmatched.
 pub(super) fn skip_other_line(cursor: &mut Cursor<'_>, events: &mut Events<'_>) -> Result<(), OffsetError> {
     let at = cursor.at;
     let line = cursor.take_while(|byte| byte != b'\n').to_ascii_lowercase();

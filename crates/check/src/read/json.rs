@@ -1,5 +1,5 @@
-//! JSON histories. serde_json parses each field that matters, after [`Strict`] has rewritten what it would reject or
-//! round. Other fields are skipped, so they may hold `NaN`, bad escapes or any nesting.
+//! JSON histories. serde_json parses each field that matters, after [`Strict`] has rewritten what it would
+//! reject or round. Other fields are skipped, so they may hold `NaN`, bad escapes or any nesting.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Jepsen's text log. An event is a process, a type, a function and a value, as in `… jepsen.util - 3 :ok :read 1`.
+//! Jepsen's text log. An event is a process, a type, a function and a value, as in
+//! `… jepsen.util - 3 :ok :read 1`.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -97,7 +98,8 @@ impl<'a> Line<'a> {
         OffsetError { at: self.text.len() - rest.len(), kind: ReadErrorKind::Expected(what) }
     }
 
-    /// The process and type of the line's event, and the text after them. `names` are the named processes so far.
+    /// The process and type of the line's event, and the text after them. `names` are the named processes so
+    /// far.
     fn find(&self, names: &BTreeSet<&str>) -> Option<(&'a str, EventKind, &'a str)> {
         let (mut name, mut rest) = word(self.whole());
         while !rest.is_empty() {

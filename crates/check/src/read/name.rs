@@ -75,7 +75,8 @@ impl Format {
     }
 }
 
-/// Whether `text` starts with an EDN or JSON event, or a list of them, unlike a line such as `[main] started`.
+/// Whether `text` starts with an EDN or JSON event, or a list of them, unlike a line such as
+/// `[main] started`.
 pub(super) fn starts_events(text: &str) -> bool {
     let inner = text.strip_prefix(['[', '(']).map_or(text, skip_comments);
     match inner.as_bytes() {
@@ -88,7 +89,8 @@ pub(super) fn starts_events(text: &str) -> bool {
     }
 }
 
-/// Whether `text` is only an EDN tag or the start of one, as in a file that was cut off before a tagged event's map.
+/// Whether `text` is only an EDN tag or the start of one, as in a file that was cut off before a tagged
+/// event's map.
 pub(super) fn is_cut_tag(text: &str) -> bool {
     text.strip_prefix('#').is_some_and(|tag| {
         !tag.starts_with(' ') && tag.trim_start_matches(is_tag).trim_start_matches(' ').is_empty()

@@ -3,7 +3,8 @@ use std::sync::Arc;
 use super::super::value::Value;
 use super::cursor::Cursor;
 
-/// The fast path for a short unsigned integer, which most numbers are. Consumes nothing if anything else comes next.
+/// The fast path for a short unsigned integer, which most numbers are. Consumes nothing if anything else
+/// comes next.
 #[inline]
 pub(super) fn small(cursor: &mut Cursor<'_>) -> Option<i64> {
     let before = *cursor;
@@ -20,9 +21,9 @@ pub(super) fn small(cursor: &mut Cursor<'_>) -> Option<i64> {
     None
 }
 
-/// Parses a number as Clojure's EDN reader does, or returns `None` if it is malformed. Integers of any length are equal
-/// however they are written (`+7`, `007`, `7N`). So are other numbers that differ only in leading or trailing zeros. As
-/// in Clojure, `1.0` is not an integer.
+/// Parses a number as Clojure's EDN reader does, or returns `None` if it is malformed. Integers of any length
+/// are equal however they are written (`+7`, `007`, `7N`). So are other numbers that differ only in leading
+/// or trailing zeros. As in Clojure, `1.0` is not an integer.
 pub(super) fn edn(text: &str) -> Option<Value> {
     let integer = text.strip_suffix('N').unwrap_or(text);
     if let Ok(number) = integer.parse() {
@@ -43,8 +44,8 @@ pub(super) fn edn(text: &str) -> Option<Value> {
     with_radix(text)
 }
 
-/// Parses a JSON number, or returns `None` if it is malformed. JSON has one number type, so `1.0`, `10e-1` and `1` are
-/// equal.
+/// Parses a JSON number, or returns `None` if it is malformed. JSON has one number type, so `1.0`, `10e-1`
+/// and `1` are equal.
 pub(super) fn json(text: &str) -> Option<Value> {
     if let Ok(number) = text.parse() {
         return Some(Value::Int(number));

@@ -26,8 +26,8 @@ impl Recording<'_> {
     ///
     /// # Errors
     ///
-    /// Fails on an operation or value that the model does not support, a missing value, an unmatched completion, a
-    /// `drain` with an unknown outcome, or timestamps that give no order.
+    /// Fails on an operation or value that the model does not support, a missing value, an unmatched
+    /// completion, a `drain` with an unknown outcome, or timestamps that give no order.
     pub fn history(&self, model: ModelName) -> Result<Recorded, ReadError> {
         let shape = self.shape(model);
         let is_drain = |event: &Event<'_>| calls::is_drain(model, &event.function);

@@ -52,8 +52,8 @@ impl<'a> Recording<'a> {
         self
     }
 
-    /// Takes the order of the file as real-time order, whatever the timestamps say. Use this if one writer logged
-    /// events that were stamped by different clocks.
+    /// Takes the order of the file as real-time order, whatever the timestamps say. Use this if one writer
+    /// logged events that were stamped by different clocks.
     #[must_use]
     pub const fn ignore_times(mut self) -> Self {
         self.ignores_times = true;

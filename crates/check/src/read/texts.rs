@@ -4,8 +4,8 @@ use std::sync::Arc;
 use super::super::linear::intern::FastHasher;
 use super::cursor::Cursor;
 
-/// A cache that shares recently parsed strings. Most values appear twice, in an invocation and its completion, and keys
-/// repeat throughout.
+/// A cache that shares recently parsed strings. Most values appear twice, in an invocation and its
+/// completion, and keys repeat throughout.
 pub(super) struct Texts<'a>(Vec<Option<(&'a str, Arc<str>)>>);
 
 impl<'a> Texts<'a> {
@@ -13,8 +13,8 @@ impl<'a> Texts<'a> {
         Self(vec![None; SLOTS])
     }
 
-    /// Parses the quoted string that comes next. Returns `None` and consumes nothing if there is none, or if it has
-    /// escapes.
+    /// Parses the quoted string that comes next. Returns `None` and consumes nothing if there is none, or if
+    /// it has escapes.
     #[inline]
     pub(super) fn next(&mut self, cursor: &mut Cursor<'a>) -> Option<Arc<str>> {
         let before = *cursor;

@@ -29,8 +29,8 @@ pub(super) fn ordered<'e, 'a>(
 
 type Timed<'e, 'a> = (Option<i128>, &'e Event<'a>);
 
-/// Whether a log's times step back only because threads stamp a line before they write it. A longer step, or one that
-/// no process spans, is the start of another file.
+/// Whether a log's times step back only because threads stamp a line before they write it. A longer step, or
+/// one that no process spans, is the start of another file.
 fn is_jitter(timed: &[Timed<'_, '_>]) -> bool {
     let last: FastMap<&Value, usize> = timed.iter().map(|(_, event)| &event.process).zip(0..).collect();
     let mut before = None;
@@ -63,8 +63,9 @@ fn sorted<'e, 'a>(mut timed: Vec<Timed<'e, 'a>>) -> Result<Vec<&'e Event<'a>>, O
     }
     timed.sort_by_key(|(time, _)| *time);
     for tie in timed.chunk_by_mut(|a, b| a.0 == b.0).filter(|tie| tie.len() > 1) {
-        // Operations that meet at one time overlap, so invocations go first. A process that completes one operation
-        // and invokes another must keep its order, and there is room for only one such process in the middle.
+        // Operations that meet at one time overlap, so invocations go first. A process that completes one
+        // operation and invokes another must keep its order, and there is room for only one such process in
+        // the middle.
         let mut completed = FastMap::default();
         let mut middle = None;
         for (_, event) in &*tie {
@@ -99,7 +100,8 @@ fn billionths(text: &str) -> (i128, &str) {
     (padded.fold(0, |sum, digit| sum * 10 + i128::from(digit - b'0')), rest)
 }
 
-/// The nanoseconds of a date such as `2024-05-01T10:00:00.5+02:00` or `2024-05-01 10:00:00,500` at the start of `text`.
+/// The nanoseconds of a date such as `2024-05-01T10:00:00.5+02:00` or `2024-05-01 10:00:00,500` at the start
+/// of `text`.
 fn date(text: &str) -> Option<i128> {
     let number = |text: &str, from: usize, to: usize| text.get(from..to)?.parse::<u32>().ok().map(i128::from);
     let [_, _, _, _, b'-' | b'/', _, _, _, _, _, b'T' | b' ', _, _, b':', ..] = text.as_bytes() else {

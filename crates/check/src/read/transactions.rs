@@ -31,13 +31,13 @@ impl Recording<'_> {
     /// Builds transactions from events whose values are lists of `[:append key value]`, `[:w key value]` and
     /// `[:r key value-or-nil]`. The completion's value replaces the invocation's.
     ///
-    /// A file may hold completions only. Each transaction then starts right after the last one of its process, so such
-    /// a file cannot show that the transactions respect real time.
+    /// A file may hold completions only. Each transaction then starts right after the last one of its
+    /// process, so such a file cannot show that the transactions respect real time.
     ///
     /// # Errors
     ///
-    /// Fails on an operation outside `workload`, a list-append read that is not a list or nil, an unmatched completion,
-    /// or timestamps that give no order.
+    /// Fails on an operation outside `workload`, a list-append read that is not a list or nil, an unmatched
+    /// completion, or timestamps that give no order.
     pub fn transactions(&self, workload: Workload) -> Result<Transactions, ReadError> {
         let mut processes = Processes::default();
         let mut transactions = Vec::new();
@@ -77,8 +77,8 @@ impl Recording<'_> {
         workload: Workload,
         at: u64,
     ) -> Result<(), ReadError> {
-        // A completion may fill in values and add operations. One that lacks an invoked operation belongs to another
-        // transaction.
+        // A completion may fill in values and add operations. One that lacks an invoked operation belongs to
+        // another transaction.
         let is_same = |accesses: &[Access]| {
             let mut rest = accesses.iter();
             transaction.accesses.iter().all(|invocation| rest.any(|done| done.completes(invocation)))

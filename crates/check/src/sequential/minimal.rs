@@ -4,10 +4,11 @@ use super::super::minimization::{Minimizer, effort_max};
 use super::super::model::{Effect, Model};
 use super::{Search, decide};
 
-/// Minimizes a [sequential consistency](super::sequential()) violation, as [`minimal`](super::super::minimal) does for
-/// linearizability.
+/// Minimizes a [sequential consistency](super::sequential()) violation, as [`minimal`](super::super::minimal)
+/// does for linearizability.
 ///
-/// `effort` limits the operations and search states visited. It is also limited to O(n log n) for n operations.
+/// `effort` limits the operations and search states visited. It is also limited to O(n log n) for n
+/// operations.
 pub fn minimal_sequential<M: Model>(
     model: &M,
     history: &History<M::Input, M::Output>,

@@ -13,8 +13,8 @@ use super::{BrokenGuarantee, Guarantee, Log, Step};
 pub(super) struct Constraint<'a> {
     pub(super) older: &'a Step<'a>,
     pub(super) newer: &'a Step<'a>,
-    /// If the steps are in different sessions: a write that followed `older`, and the read of that write that preceded
-    /// `newer`.
+    /// If the steps are in different sessions: a write that followed `older`, and the read of that write that
+    /// preceded `newer`.
     pub(super) through: Option<(OperationId, OperationId)>,
 }
 
@@ -129,15 +129,17 @@ impl<'a, R: Ord + Copy> Ranked<'a, R> {
         }
     }
 
-    /// Constrains each read by other sessions: if this session has seen a write, it must also see the writer's earlier
-    /// reads and writes.
+    /// Constrains each read by other sessions: if this session has seen a write, it must also see the
+    /// writer's earlier reads and writes.
     fn across<'r>(&'r self, session: usize, constraints: &mut Vec<Constraints<'r, 'a, R>>) {
-        // For each other session and object, how many reads and writes already constrain an earlier read. Later reads
-        // must not fall behind that read, so each constraint is added once.
+        // For each other session and object, how many reads and writes already constrain an earlier read.
+        // Later reads must not fall behind that read, so each constraint is added once.
         let mut checked: FastMap<(usize, usize), [usize; 2]> = FastMap::default();
-        // For each other session, its two latest observed writes to different objects, each with the read that saw it.
+        // For each other session, its two latest observed writes to different objects, each with the read
+        // that saw it.
         let mut observed: FastMap<usize, Vec<(usize, usize)>> = FastMap::default();
-        // The writer of each version that was read, and how many of them preceded the last read of each object.
+        // The writer of each version that was read, and how many of them preceded the last read of each
+        // object.
         let (mut read_writers, mut known): (Vec<usize>, FastMap<usize, usize>) = Default::default();
         for newer in self.log.sessions[session].iter().filter(|step| !step.is_write) {
             let runs = &self.runs[newer.object];

@@ -7,10 +7,11 @@ use super::super::value::Value;
 use super::constraints::{Constraint, Constraints, Ranked};
 use super::{BrokenGuarantee, Guarantee, Log, SessionError, Step};
 
-/// The versions in a reference order, which keeps each write after its session's earlier reads and writes. A session's
-/// constraints are satisfiable unless they close a cycle with those common edges.
+/// The versions in a reference order, which keeps each write after its session's earlier reads and writes. A
+/// session's constraints are satisfiable unless they close a cycle with those common edges.
 ///
-/// Each cycle lies within the spans of edges that point backward in the reference order, so only those are searched.
+/// Each cycle lies within the spans of edges that point backward in the reference order, so only those are
+/// searched.
 pub(super) struct Order<'a> {
     /// The position of each version.
     versions: FastMap<(usize, &'a Value), usize>,
@@ -128,7 +129,8 @@ impl<'a> Order<'a> {
         self.versions.get(&(step.object, step.value)).copied()
     }
 
-    /// Blames and removes each edge that closes a cycle with those of earlier operations. Returns the other edges.
+    /// Blames and removes each edge that closes a cycle with those of earlier operations. Returns the other
+    /// edges.
     fn break_cycles(&mut self, span: Range<usize>, mut edges: Vec<Edge<'a>>) -> Vec<Edge<'a>> {
         edges.sort_by_key(|(_, _, constraint)| constraint.newer.id);
         let mut acyclic = 0;

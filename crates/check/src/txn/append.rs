@@ -11,8 +11,8 @@ use super::{
 
 /// Finds anomalies in transactions that append to and read lists.
 ///
-/// A read reveals a list's version order, so all dependencies between observed versions are known. Items should be
-/// unique per list; see [`Report::repeated`]. Get `ordering` from [`Isolation::ordering`].
+/// A read reveals a list's version order, so all dependencies between observed versions are known. Items
+/// should be unique per list; see [`Report::repeated`]. Get `ordering` from [`Isolation::ordering`].
 pub fn list_append(transactions: &[Transaction], ordering: Ordering) -> Report {
     let (transactions, anomalies) = aborted::without_aborted(transactions);
     let transactions = &*transactions;
@@ -65,7 +65,8 @@ struct List<'a> {
     writers: FastMap<&'a Value, Writer>,
     /// The longest read of the list: its transaction and its items.
     longest: Option<(usize, &'a [Value])>,
-    /// The external reads of committed transactions: the reader, and the length without its own trailing appends.
+    /// The external reads of committed transactions: the reader, and the length without its own trailing
+    /// appends.
     reads: Vec<(usize, usize)>,
     /// Whether the list has no reliable version order.
     is_unordered: bool,
@@ -228,8 +229,8 @@ impl<'a> Lists<'a> {
         committed
     }
 
-    /// Whether two transactions on one cycle made unread appends to one list. That may be a write conflict, which
-    /// snapshot isolation forbids. Other pairs can be ordered without adding a cycle.
+    /// Whether two transactions on one cycle made unread appends to one list. That may be a write conflict,
+    /// which snapshot isolation forbids. Other pairs can be ordered without adding a cycle.
     fn may_hide_conflicts(&self, components: &[u32]) -> bool {
         self.unseen.iter().any(|writers| {
             let mut seen_components: FastMap<u32, ()> = FastMap::default();
@@ -296,8 +297,8 @@ impl<'a> Lists<'a> {
         }
     }
 
-    /// Finds the read that shows that `first` appended to a list before `second`. Returns its transaction and a
-    /// description.
+    /// Finds the read that shows that `first` appended to a list before `second`. Returns its transaction and
+    /// a description.
     fn proof(&self, number: u32, key: &Value, first: usize, second: usize) -> Option<(usize, String)> {
         let list = &self.lists[number as usize];
         let (reader, longest) = list.longest?;

@@ -7,9 +7,9 @@ pub(super) struct Components {
 }
 
 impl Components {
-    /// Finds the strongly connected components (Tarjan, "Depth-First Search and Linear Graph Algorithms", SIAM J.
-    /// Comput. 1972). `edges` gives a node's range of edges. `next` gives an edge's target, or `None` to ignore the
-    /// edge.
+    /// Finds the strongly connected components (Tarjan, "Depth-First Search and Linear Graph Algorithms",
+    /// SIAM J. Comput. 1972). `edges` gives a node's range of edges. `next` gives an edge's target, or `None`
+    /// to ignore the edge.
     ///
     /// The stack is explicit, because a history can be one long path.
     pub(super) fn new(

@@ -15,8 +15,8 @@ pub(super) struct Cycles {
     pub(super) components: Vec<u32>,
 }
 
-/// Finds dependency cycles and classifies them as Adya's anomalies. The effort limit can leave a G-single unclassified,
-/// but it never hides a cycle.
+/// Finds dependency cycles and classifies them as Adya's anomalies. The effort limit can leave a G-single
+/// unclassified, but it never hides a cycle.
 pub(super) fn cycles(graph: &mut Graph) -> Cycles {
     let adjacency = graph.adjacency();
     let mut anomalies: Vec<Anomaly> = Vec::new();
@@ -58,9 +58,9 @@ pub(super) fn cycles(graph: &mut Graph) -> Cycles {
     Cycles { anomalies, complete: effort > 0, components: last }
 }
 
-/// The kinds of cycle, each with the edge that it must contain. Within a component of the edges that a kind allows,
-/// every edge lies on a cycle, so the first marked edge is enough. Only G-single, which has exactly one
-/// anti-dependency, may need several tries. The last kind allows all edges.
+/// The kinds of cycle, each with the edge that it must contain. Within a component of the edges that a kind
+/// allows, every edge lies on a cycle, so the first marked edge is enough. Only G-single, which has exactly
+/// one anti-dependency, may need several tries. The last kind allows all edges.
 const LEVELS: [(AnomalyKind, Kind); 5] = [
     (AnomalyKind::G0, Kind::WriteWrite),
     (AnomalyKind::G1c, Kind::WriteRead),
@@ -71,8 +71,8 @@ const LEVELS: [(AnomalyKind, Kind); 5] = [
 
 /// The graph, restricted to the paths that one kind of cycle allows.
 ///
-/// For G-nonadjacent, each node has two copies: one is entered by anti-dependencies, and one by other edges. No
-/// anti-dependency leaves the former. An edge out of a hub counts as the edge that entered it.
+/// For G-nonadjacent, each node has two copies: one is entered by anti-dependencies, and one by other edges.
+/// No anti-dependency leaves the former. An edge out of a hub counts as the edge that entered it.
 #[derive(Clone, Copy)]
 struct View<'a> {
     adjacency: &'a Adjacency,
@@ -194,9 +194,9 @@ impl Search<'_> {
         None
     }
 
-    /// Whether any copy of `a` is in the component of `b`. A path without anti-dependencies enters only the first copy
-    /// of a node, unless it starts at a hub. An anti-dependency enters a hub's second copy, which leads to the second
-    /// copies of the hub's successors.
+    /// Whether any copy of `a` is in the component of `b`. A path without anti-dependencies enters only the
+    /// first copy of a node, unless it starts at a hub. An anti-dependency enters a hub's second copy, which
+    /// leads to the second copies of the hub's successors.
     fn shares_component(&self, view: View<'_>, a: u32, b: u32) -> bool {
         let scale = (self.view.copies() / view.copies()) as usize;
         let home = self.components[b as usize * scale];
@@ -221,8 +221,8 @@ fn to_anomaly(graph: &Graph, cycle: &[Step]) -> Anomaly {
     Anomaly { kind: classify(&edges), transactions, edges, proofs: Vec::new(), detail }
 }
 
-/// Splits a cycle that visits a transaction twice, which can happen when nodes have two copies. Keeps a half that has
-/// no adjacent anti-dependencies at the split. Returns false if no transaction repeats.
+/// Splits a cycle that visits a transaction twice, which can happen when nodes have two copies. Keeps a half
+/// that has no adjacent anti-dependencies at the split. Returns false if no transaction repeats.
 fn split_at_repeat(transactions: &mut Vec<usize>, edges: &mut Vec<Edge>) -> bool {
     let mut places = FastMap::default();
     let repeat = transactions.iter().enumerate().find_map(|(at, id)| Some((places.insert(*id, at)?, at)));

@@ -4,8 +4,8 @@ use super::super::linear::intern::{FastMap, Interner};
 use super::super::value::Value;
 use super::{Edge, Ordering, Status, Transaction};
 
-/// The transaction dependency graph. Extra hub nodes connect all their predecessors to all their successors, which
-/// avoids a quadratic number of reader-writer edges.
+/// The transaction dependency graph. Extra hub nodes connect all their predecessors to all their successors,
+/// which avoids a quadratic number of reader-writer edges.
 pub(super) struct Graph {
     pub(super) transactions: usize,
     nodes: usize,
@@ -78,8 +78,8 @@ impl Graph {
                 self.add(others, *node, Kind::Hub, key);
             }
         }
-        // A node on both sides must not reach itself. Two chains of hubs connect it to the others on its left and on
-        // its right.
+        // A node on both sides must not reach itself. Two chains of hubs connect it to the others on its left
+        // and on its right.
         let left = self.hubs(both.len());
         let right = self.hubs(both.len());
         for (place, node) in both.iter().enumerate() {
@@ -177,7 +177,8 @@ impl Adjacency {
     }
 }
 
-/// The process order: pairs each transaction that did not abort with the last committed one before it in its process.
+/// The process order: pairs each transaction that did not abort with the last committed one before it in its
+/// process.
 pub(super) fn process_pairs(transactions: &[Transaction]) -> Vec<(usize, usize)> {
     let mut order: Vec<usize> = (0..transactions.len()).collect();
     order.sort_by_key(|id| transactions[*id].invoked);
@@ -187,7 +188,8 @@ pub(super) fn process_pairs(transactions: &[Transaction]) -> Vec<(usize, usize)>
         let transaction = &transactions[id];
         let before = match transaction.status {
             Status::Committed { .. } => last.insert(transaction.process, id),
-            // An unknown transaction follows its process's earlier ones, but it may commit after the later ones.
+            // An unknown transaction follows its process's earlier ones, but it may commit after the later
+            // ones.
             Status::Unknown => last.get(&transaction.process).copied(),
             Status::Aborted => None,
         };

@@ -22,8 +22,8 @@ pub struct Checked {
 pub enum Finding {
     /// The history satisfies the level.
     Proved,
-    /// The known dependencies show no forbidden anomaly, which Elle reports as valid. The budget ran out before a
-    /// valid order of the other writes was found or ruled out.
+    /// The known dependencies show no forbidden anomaly, which Elle reports as valid. The budget ran out
+    /// before a valid order of the other writes was found or ruled out.
     NoAnomalyFound,
     /// The report has an anomaly that the level forbids.
     Violated,
@@ -40,9 +40,9 @@ impl Finding {
 
 /// Checks transactions against an isolation level.
 ///
-/// Like Elle, it first looks for anomalies in the dependencies that the reads reveal. If those leave the order of some
-/// writes open, it searches within `budget` for an order that proves the level, or for a proof that there is none. See
-/// the [module example](super).
+/// Like Elle, it first looks for anomalies in the dependencies that the reads reveal. If those leave the
+/// order of some writes open, it searches within `budget` for an order that proves the level, or for a proof
+/// that there is none. See the [module example](super).
 pub fn check(transactions: &[Transaction], workload: Workload, level: Isolation, budget: &Budget) -> Checked {
     Checked::by_graph(transactions, workload, level).by_search(transactions, workload, level, budget)
 }
@@ -109,7 +109,8 @@ pub(super) fn unique(
     if ordering == Ordering::RealTime {
         return search(transactions, workload, rules, budget);
     }
-    // Real time narrows the search, and most stores respect it, at least for writes. A violation must hold without it.
+    // Real time narrows the search, and most stores respect it, at least for writes. A violation must hold
+    // without it.
     let share = Budget { configurations: budget.configurations / 3, ..*budget };
     for hint in [Some(Hint::RealTime), Some(Hint::RealTimeWrites)] {
         if matches!(search(transactions, workload, Rules { hint, ..rules }, &share), Found::Order) {

@@ -10,8 +10,8 @@ use super::{
 ///
 /// Registers start as [`Value::Nil`]. Values should be unique per register; see [`Report::repeated`].
 ///
-/// The version order is only partly known: the initial version is first, a write follows the versions that its
-/// transaction read, and writes respect `ordering`. See the [module example](super).
+/// The version order is only partly known: the initial version is first, a write follows the versions that
+/// its transaction read, and writes respect `ordering`. See the [module example](super).
 pub fn rw_register(transactions: &[Transaction], ordering: Ordering) -> Report {
     let mut registers = Registers { transactions, ..Registers::default() };
     let mut graph = Graph::new(transactions.len());
@@ -77,8 +77,8 @@ struct KnownValue<'a> {
 }
 
 impl Register<'_> {
-    /// Whether the version order is fully known: committed writes form one read-modify-write chain, or a cycle that is
-    /// reported.
+    /// Whether the version order is fully known: committed writes form one read-modify-write chain, or a
+    /// cycle that is reported.
     fn is_ordered(&self, committed: &[bool]) -> bool {
         let is_last = |version: &&Version| {
             !version.is_intermediate && version.writer.is_some_and(|writer| committed[writer])

@@ -15,13 +15,14 @@ use super::{
 
 /// Checks serializability by searching for a serial order that respects `ordering`.
 ///
-/// Returns `None` if one exists, or else an anomaly with transactions that cannot be ordered. Values need not be
-/// unique. Keys connected by transactions are checked as one object, with each transaction as one operation.
+/// Returns `None` if one exists, or else an anomaly with transactions that cannot be ordered. Values need not
+/// be unique. Keys connected by transactions are checked as one object, with each transaction as one
+/// operation.
 ///
 /// # Errors
 ///
-/// Fails if `budget` runs out. The problem is NP-complete. With repeated values or in an invalid history, a few dozen
-/// unknown outcomes can be enough; prefer [`check`](super::check).
+/// Fails if `budget` runs out. The problem is NP-complete. With repeated values or in an invalid history, a
+/// few dozen unknown outcomes can be enough; prefer [`check`](super::check).
 #[doc(alias = "serializability")]
 pub fn serial(
     transactions: &[Transaction],

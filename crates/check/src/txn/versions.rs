@@ -1,9 +1,9 @@
 //! Searches for an order of unique writes that satisfies snapshot isolation or serializability.
 //!
-//! Transactions are replayed in the order of their commits. One that must come earlier is pulled forward, depth first.
-//! If that closes a cycle, the latest choice of a write order on the cycle is reversed, and the replay resumes from
-//! there (Ginsberg, "Dynamic Backtracking", JAIR 1993). The search is complete, and about linear if commits were
-//! reported roughly in order.
+//! Transactions are replayed in the order of their commits. One that must come earlier is pulled forward,
+//! depth first. If that closes a cycle, the latest choice of a write order on the cycle is reversed, and the
+//! replay resumes from there (Ginsberg, "Dynamic Backtracking", JAIR 1993). The search is complete, and about
+//! linear if commits were reported roughly in order.
 
 mod choices;
 mod problem;
@@ -26,8 +26,8 @@ pub(super) enum Found {
 /// What an order must satisfy.
 #[derive(Clone, Copy)]
 pub(super) struct Rules {
-    /// Whether a transaction reads from a snapshot, after which no other one may write its keys until it commits.
-    /// Otherwise it reads at its commit, as in a serial order.
+    /// Whether a transaction reads from a snapshot, after which no other one may write its keys until it
+    /// commits. Otherwise it reads at its commit, as in a serial order.
     pub(super) has_snapshots: bool,
     pub(super) ordering: Ordering,
     /// What is assumed in addition to `ordering`.
@@ -43,8 +43,8 @@ pub(super) enum Hint {
     RealTimeWrites,
 }
 
-/// Searches for a valid order. Written values must be unique, and the dependency graph must have shown no anomaly that
-/// snapshot isolation forbids.
+/// Searches for a valid order. Written values must be unique, and the dependency graph must have shown no
+/// anomaly that snapshot isolation forbids.
 pub(super) fn search(
     transactions: &[Transaction],
     workload: Workload,
@@ -216,7 +216,8 @@ impl Replay<'_> {
         }
     }
 
-    /// Breaks the cycle from `first` to the top of the stack. If no choice led to it, returns its transactions.
+    /// Breaks the cycle from `first` to the top of the stack. If no choice led to it, returns its
+    /// transactions.
     fn resolve(&mut self, first: usize) -> Result<(), Vec<usize>> {
         let cycle = &self.stack[first..];
         let mut reasons: Vec<Pair> = cycle.iter().filter_map(|frame| frame.reason).collect();

@@ -10,23 +10,23 @@ use crate::{Dot, Error, Retired, VersionVector};
 impl<T> CausalBuffer<T> {
     /// Skips ahead after a state transfer from a peer.
     ///
-    /// Pass the peer's [`delivered`](Self::delivered) vector and [`retired`](Self::retired) list that match the
-    /// application state you installed. This also works on a new node, or one that missed a compaction. Retirement
-    /// marks in `delivered` are adopted, including one for this node's own actor.
+    /// Pass the peer's [`delivered`](Self::delivered) vector and [`retired`](Self::retired) list that match
+    /// the application state you installed. This also works on a new node, or one that missed a compaction.
+    /// Retirement marks in `delivered` are adopted, including one for this node's own actor.
     ///
     /// To give up on unrecoverable messages instead, pass a vector that covers them and an empty list.
     ///
-    /// In both cases, buffered messages that `delivered` covers are discarded. Messages that depended only on covered
-    /// ones become ready.
+    /// In both cases, buffered messages that `delivered` covers are discarded. Messages that depended only on
+    /// covered ones become ready.
     ///
     /// # Errors
     ///
     /// - [`Error::TooManyReady`] if too many uncovered messages are ready. Poll them first.
     /// - [`Error::Retired`] if the state predates a local [`compact`](Self::compact).
-    /// - [`Error::Retired`] if this buffer is [frozen](Self::freeze) and the state has more messages from a retired
-    ///   actor. Compact first.
-    /// - [`Error::Retired`] if this node accepted more messages from an actor than its final count in `retired`.
-    ///   Restart from the peer's state alone, as a new actor.
+    /// - [`Error::Retired`] if this buffer is [frozen](Self::freeze) and the state has more messages from a
+    ///   retired actor. Compact first.
+    /// - [`Error::Retired`] if this node accepted more messages from an actor than its final count in
+    ///   `retired`. Restart from the peer's state alone, as a new actor.
     /// - [`Error::ActorReused`] or [`Error::TooManyActors`].
     #[doc(alias("state transfer"))]
     pub fn advance(&mut self, delivered: &VersionVector, retired: &Retired) -> Result<(), Error> {

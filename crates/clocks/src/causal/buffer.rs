@@ -1,6 +1,7 @@
 //! The causal buffer's main path: broadcasting, receiving and delivering.
 //!
-//! A received message *waits* until its dependencies are ready, is *ready* until it is polled, and is then *delivered*.
+//! A received message *waits* until its dependencies are ready, is *ready* until it is polled, and is then
+//! *delivered*.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -20,16 +21,16 @@ use crate::{Dot, Error, Retired, VersionVector};
     serde(default, deny_unknown_fields)
 )]
 pub struct CausalConfig {
-    /// The maximum number of messages waiting for dependencies, at least 1. Up to twice as many can be ready but not
-    /// yet polled. Each holds its payload and clock. A full buffer returns new messages to the caller, so allow for all
-    /// broadcasts made in the time it takes to fetch a missing one.
+    /// The maximum number of messages waiting for dependencies, at least 1. Up to twice as many can be ready
+    /// but not yet polled. Each holds its payload and clock. A full buffer returns new messages to the
+    /// caller, so allow for all broadcasts made in the time it takes to fetch a missing one.
     pub waiting_max: usize,
-    /// How far a message may be ahead of local delivery, in broadcasts per actor, at least 1. This limits how many
-    /// retransmissions a peer can make this node request.
+    /// How far a message may be ahead of local delivery, in broadcasts per actor, at least 1. This limits how
+    /// many retransmissions a peer can make this node request.
     pub ahead_max: u64,
-    /// The maximum number of actors in the group and in a message's clock, from 1 to [`VersionVector::ACTORS_MAX`].
-    /// Retired actors count until they are [compacted](CausalBuffer::compact). A waiting message uses up to 24 bytes
-    /// per actor. Use twice the largest expected group size.
+    /// The maximum number of actors in the group and in a message's clock, from 1 to
+    /// [`VersionVector::ACTORS_MAX`]. Retired actors count until they are [compacted](CausalBuffer::compact).
+    /// A waiting message uses up to 24 bytes per actor. Use twice the largest expected group size.
     pub actors_max: usize,
 }
 
@@ -49,12 +50,13 @@ impl CausalConfig {
     }
 }
 
-/// A causal broadcast buffer: holds each message until everything its sender had sent or delivered is delivered.
+/// A causal broadcast buffer: holds each message until everything its sender had sent or delivered is
+/// delivered.
 ///
 /// Pass messages to [`receive`](Self::receive) in any order, duplicates included, and take them from
-/// [`poll`](Self::poll). The buffer does no I/O; [`missing`](Self::missing) lists the messages to fetch. Nodes may
-/// deliver concurrent messages in different orders. Members need not be known in advance. A node's own broadcast counts
-/// as delivered immediately.
+/// [`poll`](Self::poll). The buffer does no I/O; [`missing`](Self::missing) lists the messages to fetch.
+/// Nodes may deliver concurrent messages in different orders. Members need not be known in advance. A node's
+/// own broadcast counts as delivered immediately.
 ///
 /// ```
 /// use quorate_clocks::delivery::CausalConfig;
@@ -82,22 +84,23 @@ impl CausalConfig {
 /// # Restarts
 ///
 /// Persist [`delivered`](Self::delivered) atomically with the effects of the polled messages, and
-/// [`resume`](Self::resume) from it. Each message then takes effect once. Also persist the vector before sending a
-/// broadcast that it counts.
+/// [`resume`](Self::resume) from it. Each message then takes effect once. Also persist the vector before
+/// sending a broadcast that it counts.
 ///
-/// A crash loses buffered messages. They are accepted again when a peer resends them, so members should exchange their
-/// delivered vectors periodically.
+/// A crash loses buffered messages. They are accepted again when a peer resends them, so members should
+/// exchange their delivered vectors periodically.
 ///
 /// # Members that leave
 ///
-/// Each node calls [`retire`](Self::retire). The actor keeps an entry in each clock until the group prunes it as
-/// follows. Other actors can keep broadcasting meanwhile.
+/// Each node calls [`retire`](Self::retire). The actor keeps an entry in each clock until the group prunes it
+/// as follows. Other actors can keep broadcasting meanwhile.
 ///
-/// 1. Each member calls [`freeze`](Self::freeze) and sends its vector and [`retired`](Self::retired) list to a
-///    coordinator.
-/// 2. The coordinator merges the lists, calls [`Retired::settle`] with the vectors, and distributes the result.
-/// 3. Each member calls [`compact`](Self::compact) with it. An actor is left out if the members had delivered different
-///    numbers of its messages. In that case, exchange the missing messages and repeat.
+/// 1. Each member calls [`freeze`](Self::freeze) and sends its vector and [`retired`](Self::retired) list to
+///    a coordinator.
+/// 2. The coordinator merges the lists, calls [`Retired::settle`] with the vectors, and distributes the
+///    result.
+/// 3. Each member calls [`compact`](Self::compact) with it. An actor is left out if the members had delivered
+///    different numbers of its messages. In that case, exchange the missing messages and repeat.
 ///
 /// ```
 /// # use quorate_clocks::{CausalBuffer, CausalConfig, Retired, StoreId};
@@ -115,8 +118,8 @@ impl CausalConfig {
 ///
 /// # Cost
 ///
-/// An in-order message costs one pass over its clock and the delivered vector. A waiting message costs two passes, plus
-/// logarithmic work for each actor it waits for.
+/// An in-order message costs one pass over its clock and the delivered vector. A waiting message costs two
+/// passes, plus logarithmic work for each actor it waits for.
 #[doc(alias("causal broadcast", "causal delivery", "CBCAST"))]
 #[derive(Clone, Debug)]
 pub struct CausalBuffer<T> {
@@ -124,8 +127,8 @@ pub struct CausalBuffer<T> {
     pub(super) config: CausalConfig,
     // Counted when a message is polled, so that a restart in between loses none.
     pub(super) delivered: VersionVector,
-    // Counts ready messages too, so that their dependents can become ready. Has all actors of `delivered`. Together
-    // with the senders of waiting messages, it stays within `actors_max`.
+    // Counts ready messages too, so that their dependents can become ready. Has all actors of `delivered`.
+    // Together with the senders of waiting messages, it stays within `actors_max`.
     pub(super) accepted: VersionVector,
     pub(super) ready: VecDeque<CausalMessage<T>>,
     pub(super) waiting: BTreeMap<Dot, CausalMessage<T>>,
@@ -146,8 +149,8 @@ impl<T> CausalBuffer<T> {
         Self::resume(actor, VersionVector::new(), config)
     }
 
-    /// Creates a message for the caller to send to the other members. It depends on all polled messages and on this
-    /// node's earlier broadcasts.
+    /// Creates a message for the caller to send to the other members. It depends on all polled messages and
+    /// on this node's earlier broadcasts.
     ///
     /// ```
     /// use quorate_clocks::delivery::CausalConfig;
@@ -192,8 +195,8 @@ impl<T> CausalBuffer<T> {
     ///
     /// Leaves the buffer unchanged and returns the message with:
     ///
-    /// - [`Error::TooManyWaiting`], [`Error::TooManyReady`], [`Error::TooFarAhead`] or [`Error::TooManyActors`] if it
-    ///   exceeds a limit of [`CausalConfig`].
+    /// - [`Error::TooManyWaiting`], [`Error::TooManyReady`], [`Error::TooFarAhead`] or
+    ///   [`Error::TooManyActors`] if it exceeds a limit of [`CausalConfig`].
     /// - [`Error::ActorReused`] if it depends on broadcasts that this actor has not made.
     /// - [`Error::Retired`] if its sender was [compacted](Self::compact), or is retired while the buffer is
     ///   [frozen](Self::freeze).
@@ -248,12 +251,13 @@ impl<T> CausalBuffer<T> {
         Some(message)
     }
 
-    /// Restores a buffer from the last persisted [`delivered`](Self::delivered) vector. The vector must count all of
-    /// this actor's broadcasts that a peer may have seen.
+    /// Restores a buffer from the last persisted [`delivered`](Self::delivered) vector. The vector must count
+    /// all of this actor's broadcasts that a peer may have seen.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] if a field is out of range, or [`Error::TooManyActors`] if the vector exceeds `actors_max`.
+    /// [`Error::Config`] if a field is out of range, or [`Error::TooManyActors`] if the vector exceeds
+    /// `actors_max`.
     pub fn resume(actor: StoreId, delivered: VersionVector, config: CausalConfig) -> Result<Self, Error> {
         config.validate().map_err(rejected)?;
         if delivered.len() > config.actors_max {
@@ -325,7 +329,8 @@ impl<T> CausalBuffer<T> {
         if self.retired.contains(self.actor) { Ok(()) } else { self.accepted.vouch(self.actor, clock) }
     }
 
-    /// The entries of the message's clock, from `start` on, that exceed `accepted`. Its own entry is included.
+    /// The entries of the message's clock, from `start` on, that exceed `accepted`. Its own entry is
+    /// included.
     pub(super) fn beyond<'a>(
         &'a self,
         message: &'a CausalMessage<T>,
@@ -384,7 +389,8 @@ impl<T> CausalBuffer<T> {
     }
 }
 
-/// A message's first unmet dependency. It sorts by `counter` first, so an actor's dependencies are met in order.
+/// A message's first unmet dependency. It sorts by `counter` first, so an actor's dependencies are met in
+/// order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Dependency {
     counter: u64,

@@ -34,7 +34,8 @@ impl<T> CausalMessage<T> {
         &self.clock
     }
 
-    /// Encodes the sender (16 bytes), the clock (as [`VersionVector::to_bytes`]) and the length-prefixed payload.
+    /// Encodes the sender (16 bytes), the clock (as [`VersionVector::to_bytes`]) and the length-prefixed
+    /// payload.
     ///
     /// `encode` writes the payload. For raw bytes, use `|payload, out| out.extend_from_slice(payload)`.
     pub fn to_bytes(&self, encode: impl FnOnce(&T, &mut Vec<u8>)) -> Vec<u8> {

@@ -13,11 +13,12 @@ impl<T> CausalBuffer<T> {
     /// The maximum number of ranges that [`missing`](Self::missing) returns.
     pub const MISSING_MAX: usize = 65_535;
 
-    /// Returns the ranges of broadcasts that waiting messages depend on and that have not arrived, sorted by actor.
+    /// Returns the ranges of broadcasts that waiting messages depend on and that have not arrived, sorted by
+    /// actor.
     ///
-    /// Request them from their senders or any other member. If the result has [`MISSING_MAX`](Self::MISSING_MAX)
-    /// ranges, call again after those arrive. The cost is linear in the clocks of the waiting messages, plus
-    /// logarithmic work per awaited actor.
+    /// Request them from their senders or any other member. If the result has
+    /// [`MISSING_MAX`](Self::MISSING_MAX) ranges, call again after those arrive. The cost is linear in the
+    /// clocks of the waiting messages, plus logarithmic work per awaited actor.
     pub fn missing(&self) -> Vec<Missing> {
         // The range of missing dependencies for each actor.
         let mut needed: BTreeMap<StoreId, Missing> = BTreeMap::new();

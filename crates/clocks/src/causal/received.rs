@@ -15,8 +15,8 @@ pub enum Received {
     Ready,
 }
 
-/// A payload or [`CausalMessage`](crate::CausalMessage) that a causal buffer rejected, with the reason. Converting it
-/// into [`Error`] drops the message.
+/// A payload or [`CausalMessage`](crate::CausalMessage) that a causal buffer rejected, with the reason.
+/// Converting it into [`Error`] drops the message.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Refused<M> {
     /// The rejected value, unchanged.

@@ -11,12 +11,12 @@ impl<T> CausalBuffer<T> {
     /// Permanently marks `actor` as having left, and returns the number of its broadcasts
     /// [`delivered`](Self::delivered) so far.
     ///
-    /// Its in-flight broadcasts are still delivered until [`freeze`](Self::freeze). Its entry counts towards the actor
-    /// limit until [`compact`](Self::compact).
+    /// Its in-flight broadcasts are still delivered until [`freeze`](Self::freeze). Its entry counts towards
+    /// the actor limit until [`compact`](Self::compact).
     ///
-    /// Each node must call this itself, for example when it delivers the decision to remove the member. Outgoing clocks
-    /// carry the mark, but receivers ignore it, so that a message cannot retire an actor. Only
-    /// [`advance`](Self::advance) adopts a peer's marks.
+    /// Each node must call this itself, for example when it delivers the decision to remove the member.
+    /// Outgoing clocks carry the mark, but receivers ignore it, so that a message cannot retire an actor.
+    /// Only [`advance`](Self::advance) adopts a peer's marks.
     ///
     /// # Errors
     ///
@@ -36,13 +36,14 @@ impl<T> CausalBuffer<T> {
         Ok(count)
     }
 
-    /// Stops accepting messages from retired actors until [`compact`](Self::compact), and returns the vector for
-    /// [`Retired::settle`].
+    /// Stops accepting messages from retired actors until [`compact`](Self::compact), and returns the vector
+    /// for [`Retired::settle`].
     ///
     /// Waiting messages from retired actors are discarded. Other actors are unaffected.
     ///
-    /// Persist the vector before sending it to the coordinator. A node that restarts or joins while the group is frozen
-    /// must freeze before it receives anything. A node that joins before the list is settled must also send its vector.
+    /// Persist the vector before sending it to the coordinator. A node that restarts or joins while the group
+    /// is frozen must freeze before it receives anything. A node that joins before the list is settled must
+    /// also send its vector.
     ///
     /// # Errors
     ///
@@ -55,20 +56,21 @@ impl<T> CausalBuffer<T> {
         Ok(&self.delivered)
     }
 
-    /// Prunes the entries of [settled](Retired::settle) actors, unfreezes the buffer and returns the number pruned.
+    /// Prunes the entries of [settled](Retired::settle) actors, unfreezes the buffer and returns the number
+    /// pruned.
     ///
     /// Any list unfreezes the buffer, so do not apply a late list from an earlier round during a new round.
     ///
-    /// Afterwards, dependencies on these actors count as met. Their waiting messages are discarded and new ones are
-    /// rejected. Persist [`retired`](Self::retired) with the delivered vector, and pass it to this method after
-    /// [`resume`](Self::resume).
+    /// Afterwards, dependencies on these actors count as met. Their waiting messages are discarded and new
+    /// ones are rejected. Persist [`retired`](Self::retired) with the delivered vector, and pass it to this
+    /// method after [`resume`](Self::resume).
     ///
     /// # Errors
     ///
-    /// - [`Error::ActorInUse`] if a message from a listed actor is ready, or [`Error::TooManyReady`] if the ready queue
-    ///   is full. Poll first.
-    /// - [`Error::Retired`] if a listed actor is active here or has a different count. This node missed the round and
-    ///   must [`advance`](Self::advance) to a peer's state.
+    /// - [`Error::ActorInUse`] if a message from a listed actor is ready, or [`Error::TooManyReady`] if the
+    ///   ready queue is full. Poll first.
+    /// - [`Error::Retired`] if a listed actor is active here or has a different count. This node missed the
+    ///   round and must [`advance`](Self::advance) to a peer's state.
     /// - [`Error::TooManyActors`] if the list would exceed its limit.
     pub fn compact(&mut self, retired: &Retired) -> Result<usize, Error> {
         self.check_none_ready(|actor| retired.contains(actor))?;
@@ -98,8 +100,8 @@ impl<T> CausalBuffer<T> {
         &self.retired
     }
 
-    /// Checks that `accepted`, `sender` and the senders of waiting messages fit the actor limit. Counting them on
-    /// arrival means that no message has to be dropped when it becomes ready.
+    /// Checks that `accepted`, `sender` and the senders of waiting messages fit the actor limit. Counting
+    /// them on arrival means that no message has to be dropped when it becomes ready.
     pub(super) fn check_actor_limit(
         &self,
         accepted: &VersionVector,

@@ -1,7 +1,7 @@
 //! The hybrid logical clock, and the persisted bound that keeps it monotonic across restarts.
 //!
-//! The arithmetic is on a timestamp's `u64` form. The counter is its low 16 bits, so the paper's update rules reduce to
-//! `max(wall, last + 1, received + 1)`.
+//! The arithmetic is on a timestamp's `u64` form. The counter is its low 16 bits, so the paper's update rules
+//! reduce to `max(wall, last + 1, received + 1)`.
 
 use core::time::Duration;
 
@@ -19,20 +19,20 @@ use crate::{Error, TimeSource};
     serde(default, deny_unknown_fields)
 )]
 pub struct HybridConfig {
-    /// The maximum clock skew: how far ahead of the local wall clock a received timestamp may move this clock. Rounded
-    /// up to whole milliseconds, and at least 1 ms. It stops a peer with a broken clock from irreversibly moving the
-    /// cluster into the future.
+    /// The maximum clock skew: how far ahead of the local wall clock a received timestamp may move this
+    /// clock. Rounded up to whole milliseconds, and at least 1 ms. It stops a peer with a broken clock from
+    /// irreversibly moving the cluster into the future.
     ///
-    /// Use about ten times your time synchronisation error. A small value rejects healthy peers; a large one lets
-    /// timestamps be wrong by that much. `Duration::MAX` disables the check, for devices without a battery-backed clock
-    /// that may boot in 1970.
+    /// Use about ten times your time synchronisation error. A small value rejects healthy peers; a large one
+    /// lets timestamps be wrong by that much. `Duration::MAX` disables the check, for devices without a
+    /// battery-backed clock that may boot in 1970.
     #[doc(alias("max_offset", "max_delta"))]
     pub drift_max: Duration,
-    /// How far the wall clock may be past a [durable](HybridClock::durable) clock's bound when the next bound is
-    /// proposed. Rounded up to whole milliseconds. A larger jump is treated as a clock fault.
+    /// How far the wall clock may be past a [durable](HybridClock::durable) clock's bound when the next bound
+    /// is proposed. Rounded up to whole milliseconds. A larger jump is treated as a clock fault.
     ///
-    /// Use the longest downtime after which the node should start unattended. A small value needs an operator after a
-    /// long outage; a large one accepts wrong jumps of that size. `Duration::MAX` disables the check.
+    /// Use the longest downtime after which the node should start unattended. A small value needs an operator
+    /// after a long outage; a large one accepts wrong jumps of that size. `Duration::MAX` disables the check.
     pub leap_max: Duration,
 }
 
@@ -46,11 +46,11 @@ impl Default for HybridConfig {
 /// A hybrid logical clock (HLC): timestamps that respect causality and stay close to wall-clock time.
 ///
 /// - Each timestamp is greater than all that this clock issued or accepted before, on any thread.
-/// - If the wall clock stops or steps back, [`now`](Self::now) neither waits nor fails because of it. The logical
-///   counter continues and carries into the milliseconds.
-/// - [`receive`](Self::receive) rejects a timestamp that would move the clock more than [`HybridConfig::drift_max`]
-///   ahead of the wall clock, counter included. A node whose own clock is that far behind therefore rejects healthy
-///   peers.
+/// - If the wall clock stops or steps back, [`now`](Self::now) neither waits nor fails because of it. The
+///   logical counter continues and carries into the milliseconds.
+/// - [`receive`](Self::receive) rejects a timestamp that would move the clock more than
+///   [`HybridConfig::drift_max`] ahead of the wall clock, counter included. A node whose own clock is that
+///   far behind therefore rejects healthy peers.
 /// - A [`durable`](Self::durable) clock does not repeat timestamps after a restart.
 ///
 /// ```
@@ -70,8 +70,8 @@ impl Default for HybridConfig {
 #[derive(Debug)]
 pub struct HybridClock<S> {
     last: PaddedAtomic,
-    // The largest timestamp that may be issued. `u64::MAX - 1` for a non-durable clock, so that one comparison on the
-    // hot path also prevents overflow.
+    // The largest timestamp that may be issued. `u64::MAX - 1` for a non-durable clock, so that one
+    // comparison on the hot path also prevents overflow.
     bound: AtomicU64,
     // `drift_max` and `leap_max`, as differences of timestamps.
     drift: u64,
@@ -83,8 +83,8 @@ impl<S: TimeSource> HybridClock<S> {
     /// Creates a clock. `source` must count from the Unix epoch: use [`WallSource`](crate::WallSource) or a
     /// [`CachedSource`](crate::CachedSource) of it.
     ///
-    /// Timestamps can repeat after a restart if the wall clock stepped back. Use [`durable`](Self::durable) to prevent
-    /// that.
+    /// Timestamps can repeat after a restart if the wall clock stepped back. Use [`durable`](Self::durable)
+    /// to prevent that.
     ///
     /// ```
     /// use quorate_clocks::{HybridClock, HybridConfig, WallSource};
@@ -113,16 +113,16 @@ impl<S: TimeSource> HybridClock<S> {
     ///
     /// # Errors
     ///
-    /// [`Error::BoundReached`] if a durable clock needs a new bound, or [`Error::Exhausted`] at the end of the
-    /// timestamp range (the year 10889).
+    /// [`Error::BoundReached`] if a durable clock needs a new bound, or [`Error::Exhausted`] at the end of
+    /// the timestamp range (the year 10889).
     #[doc(alias("new_timestamp"))]
     #[inline]
     pub fn now(&self) -> Result<HybridStamp, Error> {
         self.advance(self.wall())
     }
 
-    /// Issues a timestamp for a receive event, greater than `received` and all earlier local ones. Old timestamps are
-    /// accepted regardless of age.
+    /// Issues a timestamp for a receive event, greater than `received` and all earlier local ones. Old
+    /// timestamps are accepted regardless of age.
     ///
     /// # Errors
     ///
@@ -153,7 +153,8 @@ impl<S: TimeSource> HybridClock<S> {
         // The returned timestamp is `received + 1`, which must also be within the limit.
         let limit = wall.saturating_add(self.drift);
         let received = received.as_u64();
-        // A timestamp that this clock has already reached cannot move it, however far ahead of the wall clock it is.
+        // A timestamp that this clock has already reached cannot move it, however far ahead of the wall clock
+        // it is.
         if received >= limit && received > self.last.load(Ordering::Relaxed) {
             return Err(self.drift_error(received, limit));
         }
@@ -162,13 +163,15 @@ impl<S: TimeSource> HybridClock<S> {
 
     /// Creates a clock that stays monotonic across restarts by using a persisted upper bound.
     ///
-    /// `persisted` is the largest bound ever stored, or `None` on the node's first start. The clock issues no timestamp
-    /// until you call [`propose_bound`](Self::propose_bound), persist the proposal and [`confirm`](Self::confirm) it.
+    /// `persisted` is the largest bound ever stored, or `None` on the node's first start. The clock issues no
+    /// timestamp until you call [`propose_bound`](Self::propose_bound), persist the proposal and
+    /// [`confirm`](Self::confirm) it.
     ///
-    /// After a restart the clock starts above the old bound. It can lead the wall clock by the proposal's `ahead` plus
-    /// [`HybridConfig::drift_max`], minus the downtime, and peers may reject such timestamps. Either sleep for
-    /// [`lead`](Self::lead) before the first proposal, or keep `ahead + drift_max` below the peers' `drift_max`. A lead
-    /// above that sum means that the wall clock stepped back: correct it instead of waiting.
+    /// After a restart the clock starts above the old bound. It can lead the wall clock by the proposal's
+    /// `ahead` plus [`HybridConfig::drift_max`], minus the downtime, and peers may reject such timestamps.
+    /// Either sleep for [`lead`](Self::lead) before the first proposal, or keep `ahead + drift_max` below the
+    /// peers' `drift_max`. A lead above that sum means that the wall clock stepped back: correct it instead
+    /// of waiting.
     ///
     /// ```
     /// # use core::time::Duration;
@@ -199,8 +202,8 @@ impl<S: TimeSource> HybridClock<S> {
         HybridStamp::from_u64(self.bound.load(Ordering::Acquire))
     }
 
-    /// How far [`last`](Self::last) is ahead of the wall clock, or zero. It can exceed `drift_max` after a restart or a
-    /// backward clock step.
+    /// How far [`last`](Self::last) is ahead of the wall clock, or zero. It can exceed `drift_max` after a
+    /// restart or a backward clock step.
     pub fn lead(&self) -> Duration {
         self.lead_of(self.last())
     }
@@ -213,17 +216,17 @@ impl<S: TimeSource> HybridClock<S> {
     /// Proposes a new upper bound: the wall clock plus `drift_max` plus `ahead`. Persist it, then
     /// [`confirm`](Self::confirm) it.
     ///
-    /// Renew before reaching [`bound`](Self::bound), for example every `ahead / 2`. A larger `ahead` means fewer writes
-    /// but a larger [`lead`](Self::lead) after a restart. If `drift_max` is `Duration::MAX`, it is not added, so
-    /// `ahead` must cover the timestamps that peers send.
+    /// Renew before reaching [`bound`](Self::bound), for example every `ahead / 2`. A larger `ahead` means
+    /// fewer writes but a larger [`lead`](Self::lead) after a restart. If `drift_max` is `Duration::MAX`, it
+    /// is not added, so `ahead` must cover the timestamps that peers send.
     ///
-    /// The bound is based on the wall clock so that repeated restarts do not accumulate lead. It is at least 4 ms
-    /// (262,144 timestamps) past the last timestamp.
+    /// The bound is based on the wall clock so that repeated restarts do not accumulate lead. It is at least
+    /// 4 ms (262,144 timestamps) past the last timestamp.
     ///
     /// # Errors
     ///
-    /// [`Error::Leap`] if the wall clock is more than [`HybridConfig::leap_max`] past the current bound. On a node's
-    /// first start there is no bound to compare with, so check its clock beforehand.
+    /// [`Error::Leap`] if the wall clock is more than [`HybridConfig::leap_max`] past the current bound. On a
+    /// node's first start there is no bound to compare with, so check its clock beforehand.
     pub fn propose_bound(&self, ahead: Duration) -> Result<BoundProposal, Error> {
         let wall = self.wall();
         let bound = self.bound.load(Ordering::Acquire);
@@ -238,13 +241,14 @@ impl<S: TimeSource> HybridClock<S> {
 
     /// Like [`propose_bound`](Self::propose_bound), without the check for a forward clock jump.
     ///
-    /// Verify the wall clock first. A bound persisted a year ahead keeps this node's timestamps in the future for a
-    /// year.
+    /// Verify the wall clock first. A bound persisted a year ahead keeps this node's timestamps in the future
+    /// for a year.
     pub fn propose_leap(&self, ahead: Duration) -> BoundProposal {
         self.propose(self.wall(), ahead)
     }
 
-    /// Raises the bound to a proposal that the caller has persisted. Confirming a lower proposal has no effect.
+    /// Raises the bound to a proposal that the caller has persisted. Confirming a lower proposal has no
+    /// effect.
     pub fn confirm(&self, durable: BoundProposal) {
         self.bound.fetch_max(durable.stamp.as_u64(), Ordering::AcqRel);
     }
@@ -270,8 +274,8 @@ impl<S: TimeSource> HybridClock<S> {
         (self.source.reading().as_nanos() / NANOS_PER_MILLI) << 16
     }
 
-    // Relaxed is enough: all threads see one modification order of `last`, and a stamp guards no other memory. A thread
-    // that has seen a stamp reads no older value of `last` afterwards.
+    // Relaxed is enough: all threads see one modification order of `last`, and a stamp guards no other
+    // memory. A thread that has seen a stamp reads no older value of `last` afterwards.
     #[inline]
     fn advance(&self, floor: u64) -> Result<HybridStamp, Error> {
         let mut last = self.last.load(Ordering::Relaxed);
@@ -318,8 +322,8 @@ impl BoundProposal {
     }
 }
 
-/// Four milliseconds: enough stamps to justify the write, and shorter than a restart, so that restarts cannot outrun
-/// the wall clock.
+/// Four milliseconds: enough stamps to justify the write, and shorter than a restart, so that restarts cannot
+/// outrun the wall clock.
 const AHEAD_MIN: u64 = 4 << 16;
 
 /// Converts a duration to a difference of timestamps. It rounds up to whole milliseconds, and saturates.

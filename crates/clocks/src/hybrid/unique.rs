@@ -11,9 +11,9 @@ use crate::{Error, HybridStamp};
 
 /// A hybrid timestamp and the node that issued it: unique across the cluster, in 16 bytes.
 ///
-/// Timestamps are ordered by time, then by node. They are unique if each node ID belongs to one clock, and that clock
-/// is [durable](crate::HybridClock::durable) or gets a new ID at each start. The text sorts by time, but not by
-/// node: `@10` comes before `@9`.
+/// Timestamps are ordered by time, then by node. They are unique if each node ID belongs to one clock, and
+/// that clock is [durable](crate::HybridClock::durable) or gets a new ID at each start. The text sorts by
+/// time, but not by node: `@10` comes before `@9`.
 ///
 /// ```
 /// use quorate_clocks::hybrid::{HybridStamp, UniqueStamp};

@@ -29,7 +29,8 @@ impl BitWriter {
         }
     }
 
-    /// Writes zero as one bit, and any other number as a one followed by its Elias gamma code: 2⌊log₂ n⌋ + 2 bits.
+    /// Writes zero as one bit, and any other number as a one followed by its Elias gamma code: 2⌊log₂ n⌋ + 2
+    /// bits.
     pub(super) fn put_number(&mut self, number: u64) {
         let Some(log) = number.checked_ilog2() else { return self.put(0, 1) };
         self.put(1, 1);

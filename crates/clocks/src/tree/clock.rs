@@ -11,8 +11,8 @@ use crate::{Causality, Error};
 
 /// An interval tree clock (ITC): causality tracking for a changing set of processes, without assigned IDs.
 ///
-/// Create one [`seed`](Self::seed) per system and [`fork`](Self::fork) all other clocks from existing ones. When a
-/// process leaves, [`join`](Self::join) its clock into another, which lets the trees shrink.
+/// Create one [`seed`](Self::seed) per system and [`fork`](Self::fork) all other clocks from existing ones.
+/// When a process leaves, [`join`](Self::join) its clock into another, which lets the trees shrink.
 ///
 /// ```
 /// use quorate_clocks::{Causality, IntervalTreeClock};
@@ -36,18 +36,18 @@ use crate::{Causality, Error};
 ///
 /// # Cost
 ///
-/// 48 bytes, plus 4 heap bytes per identity node and 16 per history node. Operations are linear in the node count. An
-/// event that keeps the tree's shape and a merge that adds nothing do not allocate. Forking the same clock n times
-/// gives depth n, so spread forks across clocks and join unused ones.
+/// 48 bytes, plus 4 heap bytes per identity node and 16 per history node. Operations are linear in the node
+/// count. An event that keeps the tree's shape and a merge that adds nothing do not allocate. Forking the
+/// same clock n times gives depth n, so spread forks across clocks and join unused ones.
 ///
 /// # Limits
 ///
-/// A tree has at most 256 levels and 65,536 nodes. A call uses up to 200 bytes of stack per level (50 KiB in total) in
-/// an optimised build, and eight times that in a debug build.
+/// A tree has at most 256 levels and 65,536 nodes. A call uses up to 200 bytes of stack per level (50 KiB in
+/// total) in an optimised build, and eight times that in a debug build.
 ///
-/// A forged history can fill a clock to the node limit. The clock can still record events, but rejects merges that need
-/// new nodes until the owners of the fragmented parts record events. Reject messages that are far larger than is normal
-/// for the group.
+/// A forged history can fill a clock to the node limit. The clock can still record events, but rejects merges
+/// that need new nodes until the owners of the fragmented parts record events. Reject messages that are far
+/// larger than is normal for the group.
 #[doc(alias("ITC"))]
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct IntervalTreeClock {
@@ -56,8 +56,8 @@ pub struct IntervalTreeClock {
 }
 
 impl IntervalTreeClock {
-    /// The most that one merge or join may raise the highest event count: 2⁴⁸. Exhausting a clock takes 16,384 such
-    /// steps.
+    /// The most that one merge or join may raise the highest event count: 2⁴⁸. Exhausting a clock takes
+    /// 16,384 such steps.
     pub const STEP_MAX: u64 = STEP_MAX;
 
     /// Creates the first clock, which owns the whole identity interval. Call it only once per system.
@@ -65,8 +65,8 @@ impl IntervalTreeClock {
         Self { id: Identity::all(), events: Events::none() }
     }
 
-    /// Splits this clock's identity and returns a new clock with the same history. Forking an anonymous clock gives
-    /// another anonymous clock.
+    /// Splits this clock's identity and returns a new clock with the same history. Forking an anonymous clock
+    /// gives another anonymous clock.
     ///
     /// ```
     /// use quorate_clocks::{Causality, IntervalTreeClock};
@@ -81,8 +81,8 @@ impl IntervalTreeClock {
     ///
     /// # Errors
     ///
-    /// [`Error::TreeTooDeep`] at 256 levels, or [`Error::TreeTooLarge`] if either clock would have no room for an
-    /// event.
+    /// [`Error::TreeTooDeep`] at 256 levels, or [`Error::TreeTooLarge`] if either clock would have no room
+    /// for an event.
     pub fn fork(&mut self) -> Result<Self, Error> {
         let (mine, theirs) = self.id.split()?;
         self.events.check_room(&mine)?;
@@ -114,8 +114,9 @@ impl IntervalTreeClock {
     ///
     /// # Errors
     ///
-    /// [`Error::StepTooFar`] if `other` is more than [`STEP_MAX`](Self::STEP_MAX) ahead, or [`Error::TreeTooLarge`] if
-    /// the result has too many nodes. Either is also returned if the result would leave no room for a local event.
+    /// [`Error::StepTooFar`] if `other` is more than [`STEP_MAX`](Self::STEP_MAX) ahead, or
+    /// [`Error::TreeTooLarge`] if the result has too many nodes. Either is also returned if the result would
+    /// leave no room for a local event.
     pub fn merge(&mut self, other: &Self) -> Result<(), Error> {
         self.events.join(&other.events, &self.id)
     }
@@ -124,8 +125,8 @@ impl IntervalTreeClock {
     ///
     /// # Errors
     ///
-    /// [`Error::Overlap`] if the identities overlap because a clock was copied or restored twice, or the errors of
-    /// [`merge`](Self::merge). Both clocks are unchanged.
+    /// [`Error::Overlap`] if the identities overlap because a clock was copied or restored twice, or the
+    /// errors of [`merge`](Self::merge). Both clocks are unchanged.
     pub fn join(&mut self, other: &mut Self) -> Result<(), Error> {
         let id = self.id.sum(&other.id)?;
         self.events.join(&other.events, &id)?;
@@ -144,16 +145,16 @@ impl IntervalTreeClock {
         Causality::of(!other.events.leq(&self.events), !self.events.leq(&other.events))
     }
 
-    /// Whether this history includes all of `other` ([`Causality::After`] or [`Causality::Equal`]). Costs half as much
-    /// as [`compare`](Self::compare).
+    /// Whether this history includes all of `other` ([`Causality::After`] or [`Causality::Equal`]). Costs
+    /// half as much as [`compare`](Self::compare).
     pub fn descends(&self, other: &Self) -> bool {
         other.events.leq(&self.events)
     }
 
     /// Encodes the identity and history as a bit stream. The seed takes one byte.
     ///
-    /// An inner identity node takes one bit and a leaf two. A history node takes two bits if it adds no events, and
-    /// 2⌊log₂ n⌋ + 3 bits if it adds n.
+    /// An inner identity node takes one bit and a leaf two. A history node takes two bits if it adds no
+    /// events, and 2⌊log₂ n⌋ + 3 bits if it adds n.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bits = BitWriter::new();
         self.id.write_to(&mut bits);
@@ -165,7 +166,8 @@ impl IntervalTreeClock {
     ///
     /// # Errors
     ///
-    /// [`Error::Malformed`] for invalid input, including trees that are too large or not normalised, and trailing bits.
+    /// [`Error::Malformed`] for invalid input, including trees that are too large or not normalised, and
+    /// trailing bits.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         let mut bits = BitReader::new(bytes);
         let clock = Self { id: Identity::read_from(&mut bits)?, events: Events::read_from(&mut bits)? };

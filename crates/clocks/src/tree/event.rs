@@ -9,8 +9,8 @@ use super::identity::{ALL, Identity, NONE, children as id_children};
 use super::{DEPTH_MAX, NODES_MAX};
 use crate::Error;
 
-/// A node in preorder: its event count relative to its parent, and the size of its subtree. Trees are in normal form:
-/// one of two siblings has count zero, and sibling leaves differ.
+/// A node in preorder: its event count relative to its parent, and the size of its subtree. Trees are in
+/// normal form: one of two siblings has count zero, and sibling leaves differ.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Node {
     events: u64,
@@ -59,8 +59,8 @@ impl Events {
         Ok(())
     }
 
-    /// Checks that the next event of the owner of `id` fits, with the nodes that it may need. Later events need none,
-    /// because filling frees as many nodes as they take.
+    /// Checks that the next event of the owner of `id` fits, with the nodes that it may need. Later events
+    /// need none, because filling frees as many nodes as they take.
     pub(super) fn check_room(&self, id: &Identity) -> Result<(), Error> {
         let free = NODES_MAX.checked_sub(self.0.len());
         // Skip the check far from the limit.
@@ -73,8 +73,8 @@ impl Events {
         cost(id.nodes(), 0, Some(&self.0)).map_or(0, |(cost, _)| 2 * (cost / NEW_LEVEL) as usize)
     }
 
-    /// Records an event of the owner of `id`: by the paper's fill if that simplifies the tree, and otherwise by the
-    /// grow that adds the fewest nodes.
+    /// Records an event of the owner of `id`: by the paper's fill if that simplifies the tree, and otherwise
+    /// by the grow that adds the fewest nodes.
     pub(super) fn record_event(&mut self, id: &Identity) -> Result<(), Error> {
         if can_fill(id.nodes(), &self.0) {
             let mut out = Vec::with_capacity(self.0.len());
@@ -103,8 +103,8 @@ impl Events {
         Ok(())
     }
 
-    /// Follows `id` towards its leaf at `target`, as far as the tree goes. Adds `more` to the size of each inner node
-    /// on the path.
+    /// Follows `id` towards its leaf at `target`, as far as the tree goes. Adds `more` to the size of each
+    /// inner node on the path.
     fn descend(&mut self, id: &[u32], target: usize, more: u32) -> GrowthPoint {
         let mut id_at = 0;
         let mut point = GrowthPoint { at: 0, events: self.0[0].events, path: Vec::new() };
@@ -295,9 +295,9 @@ fn fill(id: &[u32], node: &[Node], out: &mut Vec<Node>) {
     normalize(out, at);
 }
 
-/// The minimum cost of an event for the owner of `id`, and the position in `id` of the owned leaf to count it at.
-/// `None` if nothing is owned. A new level costs more than any number of existing ones. Without a node, all levels are
-/// new.
+/// The minimum cost of an event for the owner of `id`, and the position in `id` of the owned leaf to count it
+/// at. `None` if nothing is owned. A new level costs more than any number of existing ones. Without a node,
+/// all levels are new.
 fn cost(id: &[u32], at: usize, node: Option<&[Node]>) -> Option<(u64, usize)> {
     match id[0] {
         NONE => None,

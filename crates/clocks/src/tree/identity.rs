@@ -8,8 +8,8 @@ use super::bits::{BitReader, BitWriter};
 use super::{DEPTH_MAX, NODES_MAX};
 use crate::Error;
 
-/// Nodes in preorder. Each is [`NONE`], [`ALL`] or the size of its subtree. In normal form, no two equal leaves are
-/// siblings.
+/// Nodes in preorder. Each is [`NONE`], [`ALL`] or the size of its subtree. In normal form, no two equal
+/// leaves are siblings.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Identity(Vec<u32>);
 

@@ -1,4 +1,5 @@
-//! Durations as text such as `"250ms"` or `"1m 30s"`, for `#[serde(with = "quorate_core::config::duration")]`.
+//! Durations as text such as `"250ms"` or `"1m 30s"`, for
+//! `#[serde(with = "quorate_core::config::duration")]`.
 //!
 //! A number without a unit is an error, except `"0"`.
 

@@ -1,11 +1,12 @@
-//! Makes the names of files durable. A sync of a file covers its contents, but not its entry in the directory.
+//! Makes the names of files durable. A sync of a file covers its contents, but not its entry in the
+//! directory.
 
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-/// Renames a file or directory within its directory. On Unix, it then syncs that directory, so that the new name survives a
-/// power loss. The caller syncs the contents first.
+/// Renames a file or directory within its directory. On Unix, it then syncs that directory, so that the new
+/// name survives a power loss. The caller syncs the contents first.
 ///
 /// # Errors
 ///
@@ -20,7 +21,8 @@ pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
 ///
 /// # Errors
 ///
-/// The directory cannot be opened or synced. A Windows network share that has no such operation is not an error.
+/// The directory cannot be opened or synced. A Windows network share that has no such operation is not an
+/// error.
 pub fn sync_directory(path: &Path) -> io::Result<()> {
     let mut options = File::options();
     // A directory opens only with `FILE_FLAG_BACKUP_SEMANTICS`, and a sync needs `FILE_ADD_SUBDIRECTORY`.

@@ -4,8 +4,8 @@
 
 use core::time::Duration;
 
-/// Splits a list of names or addresses at commas and white space. It drops the quotes and byte order marks that environment
-/// files leave around them.
+/// Splits a list of names or addresses at commas and white space. It drops the quotes and byte order marks
+/// that environment files leave around them.
 pub fn split_addresses(list: &str) -> impl Iterator<Item = &str> {
     list.split(|letter: char| letter == ',' || letter.is_whitespace())
         .map(|address| address.trim_matches(['"', '\'', '\u{feff}']))

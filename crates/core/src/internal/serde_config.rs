@@ -4,9 +4,9 @@
 ///
 /// # A config with a constructor
 ///
-/// This form implements `Serialize` and `Deserialize`. The arguments of `new` are required. A listed field that is missing or
-/// null has the value that `new` gives it, and so has a field in the optional list `except`, which is never saved. A `with`
-/// module of a listed field handles an `Option` of the field's type.
+/// This form implements `Serialize` and `Deserialize`. The arguments of `new` are required. A listed field
+/// that is missing or null has the value that `new` gives it, and so has a field in the optional list
+/// `except`, which is never saved. A `with` module of a listed field handles an `Option` of the field's type.
 ///
 /// ```text
 /// serde_config! {
@@ -19,12 +19,13 @@
 ///
 /// # A struct that mirrors a config
 ///
-/// Use this form if the config belongs to another crate, or if its file has fields that the config lacks. It declares a
-/// struct with the fields in the optional list `extra`, followed by the listed fields. `from_config` copies the listed fields out
-/// of a config, and gives the extra fields their `Default`. `copy_to` copies the listed fields into a config.
+/// Use this form if the config belongs to another crate, or if its file has fields that the config lacks. It
+/// declares a struct with the fields in the optional list `extra`, followed by the listed fields.
+/// `from_config` copies the listed fields out of a config, and gives the extra fields their `Default`.
+/// `copy_to` copies the listed fields into a config.
 ///
-/// `except` is the rest of a pattern that matches the config. Name each unlisted field there, so that a new field cannot be
-/// forgotten. For a config of another crate, write `..`.
+/// `except` is the rest of a pattern that matches the config. Name each unlisted field there, so that a new
+/// field cannot be forgotten. For a config of another crate, write `..`.
 ///
 /// ```text
 /// serde_config! {
@@ -83,8 +84,8 @@ macro_rules! serde_config {
             }
         }
 
-        /// The arguments of [`new`](Self::new) are required, other fields have its defaults, and an unknown field is
-        /// an error. Durations are text such as `"250ms"`.
+        /// The arguments of [`new`](Self::new) are required, other fields have its defaults, and an unknown
+        /// field is an error. Durations are text such as `"250ms"`.
         impl<'de> serde::Deserialize<'de> for $config {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
                 let fields: Fields = serde::Deserialize::deserialize(deserializer)?;

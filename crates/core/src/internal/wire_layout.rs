@@ -1,7 +1,8 @@
 //! Declares a binary layout once, for both its encoder and its decoder.
 //!
-//! Formats differ in how they encode integers and lengths, so each format has its own trait. The caller of these macros must
-//! have that trait in scope as `Wire`, and its alias of [`Reader`](crate::wire::Reader) as `Reader`:
+//! Formats differ in how they encode integers and lengths, so each format has its own trait. The caller of
+//! these macros must have that trait in scope as `Wire`, and its alias of [`Reader`](crate::wire::Reader) as
+//! `Reader`:
 //!
 //! ```text
 //! trait Wire: Sized {
@@ -28,7 +29,8 @@ macro_rules! wire_struct {
     };
 }
 
-/// Encodes an enum as a tag byte, then the variant's fields in the listed order. An unknown tag is an error that names the enum.
+/// Encodes an enum as a tag byte, then the variant's fields in the listed order. An unknown tag is an error
+/// that names the enum.
 ///
 /// ```text
 /// wire_enum!(Request {

@@ -9,14 +9,16 @@ use crate::wire::{Error, Reader};
 
 /// The program that wrote a state.
 ///
-/// Its layout is frozen: the version (`u32`), the two lists of names, and a count (`u64`) for each skipped name. Later bytes are ignored.
+/// Its layout is frozen: the version (`u32`), the two lists of names, and a count (`u64`) for each skipped
+/// name. Later bytes are ignored.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Author {
     /// Its application version.
     pub version: u32,
     /// The fields that it declares as removed.
     pub removed: BTreeSet<String>,
-    /// How often `skip_serializing_if` left each field out of this state. The author's types have those fields.
+    /// How often `skip_serializing_if` left each field out of this state. The author's types have those
+    /// fields.
     pub skipped: BTreeMap<String, u64>,
 }
 

@@ -16,11 +16,13 @@ pub struct Dropped {
     pub may_be_renamed: bool,
     /// Whether a declared field held data.
     pub has_removed_data: bool,
-    /// Whether the value will be written again before it is migrated. A field that is read but not written is then lost too.
+    /// Whether the value will be written again before it is migrated. A field that is read but not written is
+    /// then lost too.
     pub is_upgrade: bool,
     /// The program that wrote the value, if that is recorded.
     pub author: Option<Box<Author>>,
-    /// Whether a higher application version wrote the value. That version is not committed, so it uses no field that it has added.
+    /// Whether a higher application version wrote the value. That version is not committed, so it uses no
+    /// field that it has added.
     pub is_from_newer: bool,
     /// The undeclared fields of this program's type that the author has removed or renamed.
     pub absent: BTreeSet<String>,
@@ -71,7 +73,8 @@ impl Dropped {
                 let has_other_removals = author.removed.iter().any(|field| !self.is_declared(field));
                 self.schema.is_strict && (self.is_from_newer || has_other_removals)
             }
-            // A command records no skipped fields. So a field counts as absent only if another may have replaced it.
+            // A command records no skipped fields. So a field counts as absent only if another may have
+            // replaced it.
             None => self.is_from_newer && !self.fields.is_empty(),
         }
     }
@@ -80,7 +83,8 @@ impl Dropped {
     #[cold]
     pub fn note_absent(&mut self, field: &str) {
         let is_gone = match &self.author {
-            // At the same version, only its declaration tells the author's removal from the reader's addition.
+            // At the same version, only its declaration tells the author's removal from the reader's
+            // addition.
             Some(author) => self.is_from_newer || author.has_removed(field),
             None => self.is_from_newer,
         };
@@ -107,8 +111,8 @@ impl Dropped {
         Ok(())
     }
 
-    /// For a value whose author is not recorded: makes [`Schema::strict`] refuse only what may be a rename. That is a guess, so
-    /// it does not apply to an exact schema.
+    /// For a value whose author is not recorded: makes [`Schema::strict`] refuse only what may be a rename.
+    /// That is a guess, so it does not apply to an exact schema.
     #[must_use]
     pub fn allowing_additions(mut self) -> Self {
         self.schema.is_strict &= self.may_be_renamed || self.schema.is_exact;
@@ -175,7 +179,8 @@ impl fmt::Display for Dropped {
     }
 }
 
-/// Whether two encodings have the same bytes in any order, as when only a `HashMap` has been reordered. Nothing is dropped then.
+/// Whether two encodings have the same bytes in any order, as when only a `HashMap` has been reordered.
+/// Nothing is dropped then.
 pub fn is_permutation(one: &[u8], other: &[u8]) -> bool {
     let counts = |bytes: &[u8]| {
         let mut counts = [0usize; 256];

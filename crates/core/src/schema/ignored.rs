@@ -5,7 +5,8 @@ use std::sync::{Mutex, PoisonError};
 
 use super::Dropped;
 
-/// The fields that a server has ignored in its clients' commands, while another member runs a higher application version.
+/// The fields that a server has ignored in its clients' commands, while another member runs a higher
+/// application version.
 #[derive(Debug, Default)]
 pub struct IgnoredFields(Mutex<BTreeSet<String>>);
 

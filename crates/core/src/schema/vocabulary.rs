@@ -17,7 +17,8 @@ pub struct Vocabulary {
     pub is_exact: bool,
     /// The fields that the program declares as removed.
     pub removed: BTreeSet<String>,
-    /// The command type, and then the types inside it. Types may be recursive, so they refer to each other by position.
+    /// The command type, and then the types inside it. Types may be recursive, so they refer to each other by
+    /// position.
     pub shapes: Vec<Shape>,
 }
 
@@ -27,9 +28,11 @@ pub struct Shape {
     pub kind: ShapeKind,
     /// The names of the fields or variants, aliases included.
     pub names: Vec<String>,
-    /// The position of the type of each field, variant or element. A position without a shape stands for any value.
+    /// The position of the type of each field, variant or element. A position without a shape stands for any
+    /// value.
     pub children: Vec<u32>,
-    /// For each name of a struct, a number that identifies its field. A field and its aliases have the same number.
+    /// For each name of a struct, a number that identifies its field. A field and its aliases have the same
+    /// number.
     pub field_ids: Vec<u32>,
 }
 

@@ -18,18 +18,19 @@ use crate::handle::{ProjectorEvent, ProjectorStatus};
 use crate::store::Availability;
 use crate::{Error, EventStore};
 
-/// Keeps a [`Projection`] up to date with a store, on a Tokio task. Dropping it or closing the store stops the task.
+/// Keeps a [`Projection`] up to date with a store, on a Tokio task. Dropping it or closing the store stops
+/// the task.
 ///
-/// It never skips a commit: a missing one is [`Error::Corrupt`]. After an error it logs a warning and tries again, with
-/// pauses of up to 5 s.
+/// It never skips a commit: a missing one is [`Error::Corrupt`]. After an error it logs a warning and tries
+/// again, with pauses of up to 5 s.
 ///
-/// As a [`Handle`], it is healthy once it has caught up, unless its last attempt failed, a batch has stalled or there is
-/// an [outage](ProjectorStatus::outage). If the store is closed first, it stops with [`Error::Closed`]. If the store
-/// must be reopened, as after a failed write, the handle reports a stop with the store's error, while the projector goes
-/// on applying what it can read until it is shut down.
+/// As a [`Handle`], it is healthy once it has caught up, unless its last attempt failed, a batch has stalled
+/// or there is an [outage](ProjectorStatus::outage). If the store is closed first, it stops with
+/// [`Error::Closed`]. If the store must be reopened, as after a failed write, the handle reports a stop with
+/// the store's error, while the projector goes on applying what it can read until it is shut down.
 ///
-/// Write `Handle::shutdown(&projector)` to stop it through a reference. That gives the current batch 30 s to finish,
-/// and then cancels it.
+/// Write `Handle::shutdown(&projector)` to stop it through a reference. That gives the current batch 30 s to
+/// finish, and then cancels it.
 #[derive(Debug)]
 #[must_use = "the projection stops when this is dropped"]
 #[doc(alias("subscription", "catch-up subscription"))]
@@ -80,7 +81,8 @@ impl Projector {
         Self { store: store.clone(), observer, rebuilds, task, cancel }
     }
 
-    /// The position of the last applied commit. It is 0 until the checkpoint has been checked against the store.
+    /// The position of the last applied commit. It is 0 until the checkpoint has been checked against the
+    /// store.
     pub fn position(&self) -> u64 {
         self.observer.receiver().borrow().position
     }
@@ -115,8 +117,9 @@ impl Projector {
         self.wait_for(self.store.head().await?, timeout).await
     }
 
-    /// Empties the view, and returns while it is being filled again from the first commit. Queries see a partial view
-    /// until it has [caught up](Self::catch_up). A rebuild that is interrupted continues on the next start.
+    /// Empties the view, and returns while it is being filled again from the first commit. Queries see a
+    /// partial view until it has [caught up](Self::catch_up). A rebuild that is interrupted continues on the
+    /// next start.
     ///
     /// # Errors
     /// That of [`Projection::reset`], or [`Error::Stopped`].
@@ -127,8 +130,8 @@ impl Projector {
         result.await.map_err(|_| Error::Stopped)?
     }
 
-    /// Lets the current batch finish, then stops the task and drops the projection. Unlike [`Handle::shutdown`], it
-    /// has no time limit.
+    /// Lets the current batch finish, then stops the task and drops the projection. Unlike
+    /// [`Handle::shutdown`], it has no time limit.
     pub async fn shutdown(self) {
         self.task.shutdown().await;
     }

@@ -5,7 +5,8 @@ use std::{fs, io};
 
 use rusqlite::Connection;
 
-/// The database file and its write-ahead log, by path: closing a second descriptor would release SQLite's locks.
+/// The database file and its write-ahead log, by path: closing a second descriptor would release SQLite's
+/// locks.
 #[derive(Debug)]
 pub(super) struct Files(Vec<(PathBuf, u64)>);
 

@@ -9,9 +9,9 @@ use crate::{BoxError, Error};
 
 /// An idempotent consumer: it records a message's ID in the same transaction as the message's effect.
 ///
-/// A broker delivers at least once. If the consumer acknowledges a message after [`process`](Self::process) has
-/// returned `Ok`, the effect happens exactly once. This covers changes to the database only: pass the message's ID to
-/// any other system as its idempotency key.
+/// A broker delivers at least once. If the consumer acknowledges a message after [`process`](Self::process)
+/// has returned `Ok`, the effect happens exactly once. This covers changes to the database only: pass the
+/// message's ID to any other system as its idempotency key.
 ///
 /// ```
 /// use quorate_cqrs::sqlite::{Database, Inbox, rusqlite::Connection};
@@ -44,8 +44,8 @@ impl Inbox {
     /// Runs `effect` and returns its result, or returns `None` if a message with this ID has been processed.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for an empty ID, or as [`Database::transaction`]. The call is safe to repeat after any error
-    /// or cancellation.
+    /// [`Error::Invalid`] for an empty ID, or as [`Database::transaction`]. The call is safe to repeat after
+    /// any error or cancellation.
     pub async fn process<T: Send + 'static>(
         &self,
         message_id: &str,
@@ -65,8 +65,8 @@ impl Inbox {
 
     /// Forgets the IDs that are at least `age` old by the wall clock, and returns their number.
     ///
-    /// A forgotten message is processed again if it comes back. Choose an age above the longest time that a message
-    /// can spend in the broker, including its dead-letter queue.
+    /// A forgotten message is processed again if it comes back. Choose an age above the longest time that a
+    /// message can spend in the broker, including its dead-letter queue.
     pub async fn prune(&self, age: Duration) -> Result<usize, Error> {
         let row = (self.name.clone(), age.as_secs_f64());
         let sql = "DELETE FROM quorate_inbox_v1 WHERE name = ?1 AND received_at <= unixepoch() - ?2";

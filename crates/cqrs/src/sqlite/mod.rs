@@ -1,10 +1,11 @@
 //! Read models and an inbox on SQLite.
 //!
-//! Each keeps its progress in the same transaction as the application's changes, so a crash loses both or neither.
+//! Each keeps its progress in the same transaction as the application's changes, so a crash loses both or
+//! neither.
 //!
-//! The `sqlite` feature enables this module with [`rusqlite`] 0.37. A program can link only one SQLite, so beside
-//! `sqlx` or another `rusqlite`, enable `sqlite-any` instead, which accepts 0.32 to 0.44. Then name the version in your
-//! own manifest too, so that an update cannot change the re-exported API.
+//! The `sqlite` feature enables this module with [`rusqlite`] 0.37. A program can link only one SQLite, so
+//! beside `sqlx` or another `rusqlite`, enable `sqlite-any` instead, which accepts 0.32 to 0.44. Then name
+//! the version in your own manifest too, so that an update cannot change the re-exported API.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -30,10 +31,12 @@ pub use inbox::Inbox;
 pub use rusqlite;
 pub use view::View;
 
-/// A SQLite connection whose calls run on Tokio's blocking threads, one at a time. Clones share the connection.
+/// A SQLite connection whose calls run on Tokio's blocking threads, one at a time. Clones share the
+/// connection.
 ///
-/// It adds the tables `quorate_checkpoints_v1` and `quorate_inbox_v1` to the database. A call that is cancelled after
-/// it has started still runs to its end. Transactions fail once the database file is deleted or moved.
+/// It adds the tables `quorate_checkpoints_v1` and `quorate_inbox_v1` to the database. A call that is
+/// cancelled after it has started still runs to its end. Transactions fail once the database file is deleted
+/// or moved.
 #[derive(Clone, Debug)]
 pub struct Database {
     connection: Arc<Mutex<Connection>>,

@@ -68,15 +68,16 @@ type Handler = Arc<dyn Fn(&Transaction<'_>, &Commit) -> Result<(), Error> + Send
 impl View {
     /// A view with no handlers. `name` identifies its checkpoint, and must be unique in the database.
     ///
-    /// `schema` is SQL that leaves the view's tables empty, usually `DROP TABLE IF EXISTS` and `CREATE TABLE`. It runs
-    /// when the view is first used and on each rebuild.
+    /// `schema` is SQL that leaves the view's tables empty, usually `DROP TABLE IF EXISTS` and
+    /// `CREATE TABLE`. It runs when the view is first used and on each rebuild.
     pub fn new(database: &Database, name: &str, schema: &str) -> Self {
         Self { database: database.clone(), name: name.into(), schema: schema.into(), handlers: Vec::new() }
     }
 
     /// Adds a handler for the events of one kind of aggregate. Events without a handler are skipped.
     ///
-    /// An error rolls back the batch, which is then tried again. So a handler must change nothing but the database.
+    /// An error rolls back the batch, which is then tried again. So a handler must change nothing but the
+    /// database.
     #[must_use]
     pub fn on<A: Aggregate>(
         mut self,
@@ -105,15 +106,16 @@ impl View {
         self
     }
 
-    /// Waits until the view includes the commit at `position`, then runs a query. Position 0 accepts any state.
+    /// Waits until the view includes the commit at `position`, then runs a query. Position 0 accepts any
+    /// state.
     ///
-    /// It polls the stored checkpoint, so the projector may be in another process. The check and the query share a
-    /// transaction, so a rebuild cannot come between them. Only a projector can tell that the checkpoint is from
-    /// another store.
+    /// It polls the stored checkpoint, so the projector may be in another process. The check and the query
+    /// share a transaction, so a rebuild cannot come between them. Only a projector can tell that the
+    /// checkpoint is from another store.
     ///
     /// # Errors
-    /// [`Error::Timeout`], [`Error::Handler`] with the query's error, [`Error::Storage`], or [`Error::Diverged`] for a
-    /// damaged checkpoint.
+    /// [`Error::Timeout`], [`Error::Handler`] with the query's error, [`Error::Storage`], or
+    /// [`Error::Diverged`] for a damaged checkpoint.
     #[doc(alias("read-your-writes"))]
     pub async fn query<T: Send + 'static>(
         &self,

@@ -76,7 +76,8 @@ impl EventStore {
 
     /// Opens or creates a durable store in a directory. See [`Wal::open`].
     ///
-    /// After the first start, pass [`Wal::open_existing`] to [`new`](Self::new), so that a missing volume is an error.
+    /// After the first start, pass [`Wal::open_existing`] to [`new`](Self::new), so that a missing volume is
+    /// an error.
     #[cfg(all(feature = "wal", any(unix, windows)))]
     pub async fn open(directory: impl AsRef<std::path::Path>) -> Result<Self, Error> {
         Wal::open(directory).await.map(Self::new)
@@ -101,16 +102,19 @@ impl EventStore {
     }
 
     /// Deletes a stream's events, metadata, command IDs and snapshot permanently, and appends a commit that
-    /// [tells projections](Commit::is_erasure). Returns that commit's position, or `None` for a stream without events.
+    /// [tells projections](Commit::is_erasure). Returns that commit's position, or `None` for a stream
+    /// without events.
     ///
-    /// The stream's name and version stay, so put no personal data in an ID. The aggregate loads as its default, and can
-    /// take new commands. A SHA-256 digest of each command ID stays too, so that a repeated command is still skipped.
+    /// The stream's name and version stay, so put no personal data in an ID. The aggregate loads as its
+    /// default, and can take new commands. A SHA-256 digest of each command ID stays too, so that a repeated
+    /// command is still skipped.
     ///
     /// Messages that a relay has published are not recalled, and those that it has yet to publish never are:
     /// [`Relay::on_erasure`](crate::Relay::on_erasure) tells their consumers. Repeating the call is safe.
     ///
     /// # Errors
-    /// [`Error::Invalid`] unless the backend can erase, as [`Memory`] and PostgreSQL can, or an error of the backend.
+    /// [`Error::Invalid`] unless the backend can erase, as [`Memory`] and PostgreSQL can, or an error of the
+    /// backend.
     #[doc(alias("delete", "forget", "GDPR"))]
     pub async fn erase(&self, stream: &StreamId) -> Result<Option<u64>, Error> {
         self.backend()?.erase(&Erasure(stream.clone())).await
@@ -158,14 +162,16 @@ impl EventStore {
         self.backend()?.head().await
     }
 
-    /// Closes the store for all of its clones, and stops its projectors. Later calls fail with [`Error::Closed`].
+    /// Closes the store for all of its clones, and stops its projectors. Later calls fail with
+    /// [`Error::Closed`].
     ///
-    /// A call in flight finishes or fails with its [outcome](Error::outcome). When `close` returns, the directory of
-    /// an embedded store can be copied or opened again. It is safe to repeat, also after a cancellation.
+    /// A call in flight finishes or fails with its [outcome](Error::outcome). When `close` returns, the
+    /// directory of an embedded store can be copied or opened again. It is safe to repeat, also after a
+    /// cancellation.
     ///
     /// # Errors
-    /// [`Error::Full`] or [`Error::Storage`] if the backend's last write fails. The store is closed all the same, and
-    /// acknowledged commits are kept.
+    /// [`Error::Full`] or [`Error::Storage`] if the backend's last write fails. The store is closed all the
+    /// same, and acknowledged commits are kept.
     #[doc(alias("shutdown"))]
     pub async fn close(&self) -> Result<(), Error> {
         self.closed.send_replace(true);
@@ -208,7 +214,8 @@ impl EventStore {
         Ok(commits.split_off(1))
     }
 
-    /// Returns the commit that a checkpoint names, or `None` if it is from another history. A lost commit is an error.
+    /// Returns the commit that a checkpoint names, or `None` if it is from another history. A lost commit is
+    /// an error.
     pub(crate) async fn find(
         &self,
         stream: &StreamId,
@@ -268,15 +275,17 @@ impl fmt::Debug for EventStore {
 
 /// The storage behind an [`EventStore`].
 ///
-/// Positions count from 1. A commit becomes readable only when it and all earlier ones are stored, so that a reader
-/// never passes a gap. In reads, `from` is at least 1, and fewer than `limit` commits mean that there are no more.
+/// Positions count from 1. A commit becomes readable only when it and all earlier ones are stored, so that a
+/// reader never passes a gap. In reads, `from` is at least 1, and fewer than `limit` commits mean that there
+/// are no more.
 ///
-/// [`EventStore`] reports a gap in positions or versions as [`Error::Corrupt`]. It cannot see that the last commits of
-/// one stream are lost, so a backend that can lose commits must check for that in `read_stream` and `append`.
+/// [`EventStore`] reports a gap in positions or versions as [`Error::Corrupt`]. It cannot see that the last
+/// commits of one stream are lost, so a backend that can lose commits must check for that in `read_stream`
+/// and `append`.
 #[async_trait]
 pub trait Backend: Send + Sync + 'static {
-    /// Stores a commit and returns its position, or fails with [`Error::Conflict`] if its stream does not have the
-    /// [expected version](Commit::expected_version). The check and the write are one atomic step.
+    /// Stores a commit and returns its position, or fails with [`Error::Conflict`] if its stream does not
+    /// have the [expected version](Commit::expected_version). The check and the write are one atomic step.
     async fn append(&self, commit: &Commit) -> Result<u64, Error>;
 
     /// See [`EventStore::read_stream`].
@@ -297,13 +306,14 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns the value of a key.
     async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, Error>;
 
-    /// Waits until the commits that earlier reads have returned are as durable as an append makes them. A command that finds its own
-    /// ID calls it before it succeeds. By default, it returns at once.
+    /// Waits until the commits that earlier reads have returned are as durable as an append makes them. A
+    /// command that finds its own ID calls it before it succeeds. By default, it returns at once.
     async fn confirm(&self) -> Result<(), Error> {
         Ok(())
     }
 
-    /// Whether [`erase`](Self::erase) is implemented. Each snapshot then costs one more read. By default, it is not.
+    /// Whether [`erase`](Self::erase) is implemented. Each snapshot then costs one more read. By default, it
+    /// is not.
     fn can_erase(&self) -> bool {
         false
     }
@@ -321,16 +331,16 @@ pub trait Backend: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Reports outages that can pass, such as a lost connection. Each projector follows it for its health. By default,
-    /// it reports nothing.
+    /// Reports outages that can pass, such as a lost connection. Each projector follows it for its health. By
+    /// default, it reports nothing.
     fn availability(&self) -> Availability {
         Box::pin(stream::empty())
     }
 
     /// Releases files, locks and tasks. By default, it does nothing.
     ///
-    /// [`EventStore::close`] calls it, possibly more than once, and starts no other call afterwards. Earlier calls may
-    /// still be in flight.
+    /// [`EventStore::close`] calls it, possibly more than once, and starts no other call afterwards. Earlier
+    /// calls may still be in flight.
     async fn close(&self) -> Result<(), Error> {
         Ok(())
     }
@@ -339,7 +349,8 @@ pub trait Backend: Send + Sync + 'static {
 /// Yields an error when a service cannot be used, and `Ok` when it can. Each item holds until the next.
 pub type Availability = broker::Availability<Error>;
 
-/// For `quorate-postgres`: inside a transaction, a commit without a position has this one plus its expected version.
+/// For `quorate-postgres`: inside a transaction, a commit without a position has this one plus its expected
+/// version.
 #[doc(hidden)]
 pub const PROVISIONAL: u64 = 1 << 62;
 
@@ -355,5 +366,6 @@ pub(crate) fn check_size(bytes: &[u8]) -> Result<(), Error> {
     }
 }
 
-/// The same for each backend, so that an application can move. In base64 it fits NATS's default limit of 1 MiB.
+/// The same for each backend, so that an application can move. In base64 it fits NATS's default limit of 1
+/// MiB.
 const BYTES_MAX: usize = 512 << 10;

@@ -1,6 +1,7 @@
 //! Lets the commands for one stream run one at a time, in order of arrival.
 //!
-//! Without it, `n` concurrent commands need up to `n` attempts each. Correctness rests on the expected version alone.
+//! Without it, `n` concurrent commands need up to `n` attempts each. Correctness rests on the expected
+//! version alone.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -31,7 +32,8 @@ pub(crate) struct Turn<'a> {
 }
 
 impl Turns {
-    /// Waits for the earlier commands, but only while they make progress: one may be stuck, or no longer polled.
+    /// Waits for the earlier commands, but only while they make progress: one may be stuck, or no longer
+    /// polled.
     pub(crate) async fn wait<'a>(&'a self, stream: &'a StreamId) -> Turn<'a> {
         let queue = self.join(stream);
         let mut turn = Turn { turns: self, stream, guard: queue.lock.clone().try_lock_owned().ok() };

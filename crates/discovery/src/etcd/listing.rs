@@ -78,8 +78,8 @@ impl Listing<'_> {
     }
 
     async fn watch(&mut self, publisher: &Publisher) -> Result<(), Error> {
-        // Newer servers answer no progress request while a watch starts above the store's revision. Replaying the
-        // listed revision changes nothing.
+        // Newer servers answer no progress request while a watch starts above the store's revision. Replaying
+        // the listed revision changes nothing.
         let prefix = self.prefix;
         let options = &WatchOptions::new().with_prefix().with_start_revision(self.revision);
         let watch = |client: Client| async move {

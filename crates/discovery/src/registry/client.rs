@@ -16,15 +16,16 @@ use crate::{Error, wire};
 
 /// The provider for the embedded registry. Its node need not be a Raft member. See the [example](super).
 ///
-/// It stays with one server, and moves to the next when a call fails or takes more than a second. A renewal waits at
-/// most a quarter of its TTL.
+/// It stays with one server, and moves to the next when a call fails or takes more than a second. A renewal
+/// waits at most a quarter of its TTL.
 ///
-/// It stays with the registry that it first reaches, or one that is restored from that. It moves to another only if its own does
-/// not answer and that other has [replaced its servers](crate::manual::operations#clients), as after the loss of all their disks.
+/// It stays with the registry that it first reaches, or one that is restored from that. It moves to another
+/// only if its own does not answer and that other has
+/// [replaced its servers](crate::manual::operations#clients), as after the loss of all their disks.
 /// [`pinned`](Self::pinned) rules that out.
 ///
-/// Its watches and registrations [stop](crate::Handle::stopped) once a call finds that its transport has shut down, or
-/// that its [local server](super::Server::client) has stopped.
+/// Its watches and registrations [stop](crate::Handle::stopped) once a call finds that its transport has shut
+/// down, or that its [local server](super::Server::client) has stopped.
 pub struct Client {
     route: Route,
     /// The first error that no retry can fix.
@@ -37,9 +38,10 @@ enum Route {
 }
 
 impl Client {
-    /// Uses the servers behind these names or addresses, whatever their IDs. It resolves them again whenever a server
-    /// fails, so it follows a registry whose servers are replaced. It connects on first use. An item may
-    /// be a list, as for [`Seed::new`]. On a server's own transport, use [`Server::client`](super::Server::client).
+    /// Uses the servers behind these names or addresses, whatever their IDs. It resolves them again whenever
+    /// a server fails, so it follows a registry whose servers are replaced. It connects on first use. An item
+    /// may be a list, as for [`Seed::new`]. On a server's own transport, use
+    /// [`Server::client`](super::Server::client).
     ///
     /// # Errors
     ///
@@ -60,8 +62,8 @@ impl Client {
         Ok(Self::remote(servers))
     }
 
-    /// Uses the servers with these IDs and addresses. The list need not be complete. If servers can be replaced, use
-    /// [`from_seeds`](Self::from_seeds), which resolves their names again.
+    /// Uses the servers with these IDs and addresses. The list need not be complete. If servers can be
+    /// replaced, use [`from_seeds`](Self::from_seeds), which resolves their names again.
     ///
     /// # Errors
     ///
@@ -95,8 +97,9 @@ impl Client {
         Servers::from_list(transport, ids).map(Self::remote).map_err(Error::unavailable)
     }
 
-    /// Does not move to another registry, not even to its own servers after they have lost all their disks. Use it unless each
-    /// deployment has its own cluster name, because a new deployment at the same addresses looks the same.
+    /// Does not move to another registry, not even to its own servers after they have lost all their disks.
+    /// Use it unless each deployment has its own cluster name, because a new deployment at the same addresses
+    /// looks the same.
     #[must_use]
     pub fn pinned(self) -> Self {
         if let Route::Remote(servers) = &self.route {

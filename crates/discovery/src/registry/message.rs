@@ -20,8 +20,8 @@ pub(super) enum Request {
     Renew(Lease),
     /// A renewal that a follower passed on. It travels no further.
     Forwarded(Lease),
-    /// A long poll. `known` is the digest of the caller's list, or 0. Unlike a revision, a digest needs no history
-    /// and stays meaningful when the registry is restored from a backup.
+    /// A long poll. `known` is the digest of the caller's list, or 0. Unlike a revision, a digest needs no
+    /// history and stays meaningful when the registry is restored from a backup.
     List {
         service: String,
         known: u64,

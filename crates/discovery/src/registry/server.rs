@@ -26,12 +26,13 @@ use crate::{Error, wire};
 
 /// One replica of the registry. Dropping it stops it. See the [example](super).
 ///
-/// Any replica answers clients, as long as it reaches a majority. Registrations, health changes and removals are
-/// Raft writes. Renewals stay in the leader's memory, and a new leader starts each lease again.
+/// Any replica answers clients, as long as it reaches a majority. Registrations, health changes and removals
+/// are Raft writes. Renewals stay in the leader's memory, and a new leader starts each lease again.
 ///
-/// As a [`Handle`], it is healthy while its Raft node is. It stops with that node, whose [`StopReason`] is the error of a
-/// failure. If the transport shuts down, the handle reports a stop, while the replica keeps serving its local
-/// [`client`](Self::client). After a shutdown, another server can start on its transport and storage.
+/// As a [`Handle`], it is healthy while its Raft node is. It stops with that node, whose [`StopReason`] is
+/// the error of a failure. If the transport shuts down, the handle reports a stop, while the replica keeps
+/// serving its local [`client`](Self::client). After a shutdown, another server can start on its transport
+/// and storage.
 pub struct Server {
     replica: Arc<Replica>,
     observer: Observer<RegistryStatus, RegistryEvent>,
@@ -49,8 +50,8 @@ pub(super) struct Replica {
 }
 
 impl Server {
-    /// Starts a replica. The arguments are those of a Raft [`Node`]. To share `transport` with the application's own node,
-    /// give the registry another [`Config::group`](Config::group()).
+    /// Starts a replica. The arguments are those of a Raft [`Node`]. To share `transport` with the
+    /// application's own node, give the registry another [`Config::group`](Config::group()).
     ///
     /// # Cancel safety
     ///
@@ -77,7 +78,8 @@ impl Server {
         }
     }
 
-    /// Registers the protocol and starts the background work. It is not generic, so that they are compiled only in this crate.
+    /// Registers the protocol and starts the background work. It is not generic, so that they are compiled
+    /// only in this crate.
     fn serve(
         raft: Node<Machine>,
         table: watch::Sender<Table>,
@@ -136,8 +138,8 @@ impl Server {
         &self.replica.raft
     }
 
-    /// Turns further changes and renewals of remote clients away, and waits until the accepted ones are answered. Call it
-    /// just before a planned stop, under a timeout.
+    /// Turns further changes and renewals of remote clients away, and waits until the accepted ones are
+    /// answered. Call it just before a planned stop, under a timeout.
     ///
     /// # Cancel safety
     ///

@@ -2,7 +2,8 @@ use quorate_core::NodeId;
 
 use super::Availability;
 
-/// The state of a registry [`Server`](super::Server). [`Server::raft`](super::Server::raft) has that of its log.
+/// The state of a registry [`Server`](super::Server). [`Server::raft`](super::Server::raft) has that of its
+/// log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct RegistryStatus {
@@ -30,7 +31,8 @@ impl Default for RegistryStatus {
     }
 }
 
-/// A change that a registry [`Server`](super::Server) has applied. Installing a snapshot changes only the status.
+/// A change that a registry [`Server`](super::Server) has applied. Installing a snapshot changes only the
+/// status.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "each variant names an instance by its service and ID")]

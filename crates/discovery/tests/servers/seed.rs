@@ -1,4 +1,5 @@
-//! Identical processes that know one DNS name and one secret. Each runs a counter and the registry on one endpoint.
+//! Identical processes that know one DNS name and one secret. Each runs a counter and the registry on one
+//! endpoint.
 
 use std::collections::BTreeMap;
 use std::env::var;

@@ -4,7 +4,8 @@ use tokio::sync::{broadcast, watch};
 
 use super::{EVENTS_MAX, Events, Watch};
 
-/// Publishes the status `S` and the events `E` of background work. Dropping its last clone ends the readers' streams.
+/// Publishes the status `S` and the events `E` of background work. Dropping its last clone ends the readers'
+/// streams.
 #[derive(Clone, Debug)]
 pub struct Publisher<S, E> {
     status: watch::Sender<S>,

@@ -23,9 +23,11 @@ use super::{Handle, Stop};
 /// If a future is dropped, a reservation may last for its time, and a shutdown that has begun continues.
 #[doc(alias("ok-to-stop", "rolling restart", "drain"))]
 pub trait Replicated: Handle {
-    /// Asks the peers whether the service would keep working without this node. A node that has stopped says yes.
+    /// Asks the peers whether the service would keep working without this node. A node that has stopped says
+    /// yes.
     ///
-    /// The answer takes each stop before the call into account. It reserves nothing, so all nodes of a sound cluster say yes.
+    /// The answer takes each stop before the call into account. It reserves nothing, so all nodes of a sound
+    /// cluster say yes.
     ///
     /// # Errors
     ///
@@ -43,7 +45,8 @@ pub trait Replicated: Handle {
         retry(self, Duration::ZERO, limit)
     }
 
-    /// Waits until it is safe, and then shuts down. Several nodes can call it at once: only as many stop as the service can spare.
+    /// Waits until it is safe, and then shuts down. Several nodes can call it at once: only as many stop as
+    /// the service can spare.
     ///
     /// # Errors
     ///
@@ -55,8 +58,9 @@ pub trait Replicated: Handle {
         }
     }
 
-    /// Like [`safe_to_stop`](Self::safe_to_stop). After a yes, the other nodes' answers count this one as stopped for
-    /// `time`, or until it restarts. It keeps serving. Use it if something else stops the process.
+    /// Like [`safe_to_stop`](Self::safe_to_stop). After a yes, the other nodes' answers count this one as
+    /// stopped for `time`, or until it restarts. It keeps serving. Use it if something else stops the
+    /// process.
     ///
     /// # Errors
     ///

@@ -127,7 +127,8 @@ impl Lagged {
     }
 }
 
-/// After `stop`, yields up to `left` items that are ready. The limit ends the stream even if its source stays busy.
+/// After `stop`, yields up to `left` items that are ready. The limit ends the stream even if its source stays
+/// busy.
 fn until<T>(mut items: BoxStream<'static, T>, stop: impl Future, mut left: usize) -> impl Stream<Item = T> {
     let mut stop = Box::pin(maybe_done(stop));
     stream::poll_fn(move |cx| {

@@ -10,7 +10,8 @@ use super::{Stop, Unhealthy, running};
 use crate::error::panic_message;
 use crate::simulation::in_order;
 
-/// A Tokio task that stops as a [`Driver`](crate::Driver) does, for background work that is not a sans-IO core.
+/// A Tokio task that stops as a [`Driver`](crate::Driver) does, for background work that is not a sans-IO
+/// core.
 ///
 /// Dropping it starts a [`shutdown`](Self::shutdown). Share it in an `Arc`.
 #[derive(Debug)]
@@ -21,7 +22,8 @@ pub struct Task {
 }
 
 impl Task {
-    /// Spawns the future that `work` returns. It must end soon after the signal. An `Ok` is reported as a shutdown.
+    /// Spawns the future that `work` returns. It must end soon after the signal. An `Ok` is reported as a
+    /// shutdown.
     ///
     /// # Panics
     ///

@@ -12,8 +12,9 @@ use crate::{Host, StopReason};
 
 /// One thread for the writes of many storages on one device, so that they share a sync.
 ///
-/// In each round, every storage that has jobs stages them, and then each one syncs and completes its own. The first
-/// sync makes all of them durable. The thread is from Tokio's blocking pool, and is held only while there are jobs.
+/// In each round, every storage that has jobs stages them, and then each one syncs and completes its own. The
+/// first sync makes all of them durable. The thread is from Tokio's blocking pool, and is held only while
+/// there are jobs.
 ///
 /// Create one for each device, and give each storage a clone.
 #[derive(Clone, Default)]
@@ -79,8 +80,8 @@ impl WriterThread {
 }
 
 impl Drop for WriterThread {
-    /// Submits each waiting storage again from its own runtime, which drops it if that has shut down. Tokio may hold
-    /// its blocking pool's lock here, so this must not call `spawn_blocking`.
+    /// Submits each waiting storage again from its own runtime, which drops it if that has shut down. Tokio
+    /// may hold its blocking pool's lock here, so this must not call `spawn_blocking`.
     fn drop(&mut self) {
         let mut state = self.0.lock();
         state.has_thread = false;
@@ -138,5 +139,6 @@ impl<H: Host, S: Storage<H>> Commit for Member<H, S> {
     }
 }
 
-/// A runtime's shutdown waits for its threads, so one of them must not serve the drivers of another runtime for ever.
+/// A runtime's shutdown waits for its threads, so one of them must not serve the drivers of another runtime
+/// for ever.
 const ROUNDS_MAX: usize = 256;

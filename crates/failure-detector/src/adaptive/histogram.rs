@@ -2,9 +2,9 @@
 
 /// A logarithmic histogram of scores, with eight bins per octave.
 ///
-/// Beyond the twelve largest scores, the tail is a power law. Its exponent is Hill's estimate (*A Simple General
-/// Approach to Inference About the Tail of a Distribution*, 1975), biased towards a heavy tail of 1.5 while data is
-/// scarce.
+/// Beyond the twelve largest scores, the tail is a power law. Its exponent is Hill's estimate (*A Simple
+/// General Approach to Inference About the Tail of a Distribution*, 1975), biased towards a heavy tail of 1.5
+/// while data is scarce.
 #[derive(Clone, Debug)]
 pub(crate) struct Histogram {
     bins: Box<[f32; BINS]>,
@@ -13,7 +13,8 @@ pub(crate) struct Histogram {
     top: usize,
 }
 
-/// The far tail: `mass` samples lie above `score`, and their number falls from there as a power law with this `exponent`.
+/// The far tail: `mass` samples lie above `score`, and their number falls from there as a power law with this
+/// `exponent`.
 struct PowerLaw {
     mass: f64,
     score: f64,
@@ -44,7 +45,8 @@ impl Histogram {
 
     /// The score that at most the fraction `tail` of the samples exceeds.
     ///
-    /// It is at least `LOW`, because lower scores share one bin. It is infinite if that fraction lies in the highest bin.
+    /// It is at least `LOW`, because lower scores share one bin. It is infinite if that fraction lies in the
+    /// highest bin.
     pub(crate) fn quantile(&self, tail: f64) -> f64 {
         if self.total <= 0.0 {
             return LOW;
@@ -115,7 +117,8 @@ fn interpolate(bin: usize, part: f64) -> f64 {
     lower_edge(bin + 1) * libm::pow(lower_edge(bin) / lower_edge(bin + 1), part)
 }
 
-/// A float's bits approximate its logarithm: the exponent and the top three bits of the fraction count eighths of an octave.
+/// A float's bits approximate its logarithm: the exponent and the top three bits of the fraction count
+/// eighths of an octave.
 fn bin(score: f64) -> usize {
     if score >= LOW { ((score.min(HIGH).to_bits() - LOW.to_bits()) >> SHIFT) as usize + 1 } else { 0 }
 }

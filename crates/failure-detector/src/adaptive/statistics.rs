@@ -74,7 +74,8 @@ impl ArrivalStatistics {
         self.last_offset = self.offset_fast.mean;
     }
 
-    /// For each predictor, when it expects the next heartbeat, in nanoseconds after the last, and the scale of its error.
+    /// For each predictor, when it expects the next heartbeat, in nanoseconds after the last, and the scale
+    /// of its error.
     pub(crate) fn estimates(&self) -> [(f64, f64); PREDICTORS] {
         let interval = self.interval;
         let due = interval + self.offset.mean - self.last_offset;

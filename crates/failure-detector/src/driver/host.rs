@@ -13,7 +13,8 @@ use quorate_transport::Lane;
 use super::{Shared, encode};
 use crate::Heartbeat;
 
-/// The shared watcher as the driver sees it. Its one input means that time has passed or that a deadline has moved.
+/// The shared watcher as the driver sees it. Its one input means that time has passed or that a deadline has
+/// moved.
 ///
 /// It converts deadlines between the watcher's clock, which counts system suspend, and the driver's.
 pub(super) struct Scheduler {

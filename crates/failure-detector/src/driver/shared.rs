@@ -101,7 +101,8 @@ impl Shared {
         self.wake();
     }
 
-    /// Drops all peers and closes subscriptions. An `Observed` can keep the remaining state alive indefinitely.
+    /// Drops all peers and closes subscriptions. An `Observed` can keep the remaining state alive
+    /// indefinitely.
     pub(super) fn stop(&self) {
         self.throttles.clear();
         let mut state = self.lock();
@@ -113,7 +114,8 @@ impl Shared {
         }
     }
 
-    /// Checks the deadlines and passes on the heartbeats that are due. Returns the time until the next deadline.
+    /// Checks the deadlines and passes on the heartbeats that are due. Returns the time until the next
+    /// deadline.
     pub(super) fn on_timer(&self, send: impl FnMut(NodeId, Heartbeat)) -> Option<Duration> {
         let now = self.clock.now_with_suspend();
         let mut state = self.lock();

@@ -33,7 +33,8 @@ pub fn curves(trace: &Trace, points: usize) -> Vec<Curve> {
 pub struct Panel {
     /// The title.
     pub name: String,
-    /// The interval of the heartbeats, which sets the scale: detection times of 0.8 to 200 intervals are shown.
+    /// The interval of the heartbeats, which sets the scale: detection times of 0.8 to 200 intervals are
+    /// shown.
     pub interval: Duration,
     /// The curves.
     pub curves: Vec<Curve>,
@@ -52,8 +53,8 @@ impl Panel {
     }
 }
 
-/// Renders panels side by side as SVG: false positives per hour against detection time, on logarithmic axes. Lower left
-/// is better.
+/// Renders panels side by side as SVG: false positives per hour against detection time, on logarithmic axes.
+/// Lower left is better.
 ///
 /// The output is reproducible: it uses portable logarithms and rounds coordinates to 0.1.
 pub fn svg(panels: &[Panel]) -> String {

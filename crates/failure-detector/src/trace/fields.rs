@@ -1,6 +1,7 @@
 //! The encodings, fields and numbers of a trace file.
 
-/// Decodes UTF-8, UTF-16 or UTF-32, detected by a byte-order mark or by the zero bytes of the first character.
+/// Decodes UTF-8, UTF-16 or UTF-32, detected by a byte-order mark or by the zero bytes of the first
+/// character.
 pub(super) fn decode(bytes: &[u8]) -> String {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         String::from_utf16_lossy(&Vec::from_iter(bytes.chunks_exact(2).map(|b| unit([b[0], b[1]]))))

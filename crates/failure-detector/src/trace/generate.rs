@@ -14,13 +14,14 @@ use crate::Beat;
 /// No single classical detector is best on all five.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub enum Kind {
-    /// A LAN: sub-millisecond delay, one heartbeat in 1,000 up to a few milliseconds late, and almost no loss.
+    /// A LAN: sub-millisecond delay, one heartbeat in 1,000 up to a few milliseconds late, and almost no
+    /// loss.
     Lan,
     /// An intercontinental link: 140 ms delay with a heavy tail, and 0.4% loss in bursts. Modelled on the
     /// Japan-Switzerland measurements of Hayashibara et al. 2004.
     Wan,
-    /// A LAN whose sender pauses about 60 times per hour, for a median of 300 ms and sometimes many seconds. Overdue
-    /// heartbeats are then sent in a burst.
+    /// A LAN whose sender pauses about 60 times per hour, for a median of 300 ms and sometimes many seconds.
+    /// Overdue heartbeats are then sent in a burst.
     Gc,
     /// Latency and jitter change abruptly about every ten minutes, as after a route change.
     Shift,

@@ -12,8 +12,8 @@ use crate::{Beat, Error, Monitor, Watcher};
 
 /// Keeps the last heartbeats that a monitor accepted.
 ///
-/// A trace describes a live peer, so downtime is cut out. After a restart, sequence numbers continue and the first
-/// heartbeat is placed one interval after the last.
+/// A trace describes a live peer, so downtime is cut out. After a restart, sequence numbers continue and the
+/// first heartbeat is placed one interval after the last.
 #[derive(Clone, Debug)]
 pub(crate) struct Recorder {
     interval: Duration,
@@ -23,7 +23,8 @@ pub(crate) struct Recorder {
     skipped: Duration,
     /// Whether the peer has restarted since the last beat.
     restarted: bool,
-    /// What is subtracted from each arrival time and sequence number, with wrapping. Each restart changes both.
+    /// What is subtracted from each arrival time and sequence number, with wrapping. Each restart changes
+    /// both.
     nanos_offset: u64,
     seq_offset: u64,
 }
@@ -92,8 +93,9 @@ impl Recorder {
 
 #[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 impl Watcher {
-    /// Starts recording the peer's last `beats_max` heartbeats for replay, discarding any earlier recording. The limit
-    /// is capped at [`Trace::RECORDED_MAX`], and each heartbeat uses 32 bytes. Save the result with [`Trace::to_text`].
+    /// Starts recording the peer's last `beats_max` heartbeats for replay, discarding any earlier recording.
+    /// The limit is capped at [`Trace::RECORDED_MAX`], and each heartbeat uses 32 bytes. Save the result with
+    /// [`Trace::to_text`].
     ///
     /// # Errors
     ///

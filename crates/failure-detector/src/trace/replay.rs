@@ -10,8 +10,8 @@ use crate::{Detector, Estimate, Method};
 /// A detector's quality of service on a trace (Chen, Toueg and Aguilera 2002, section 2).
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Score {
-    /// The mean time from a heartbeat's arrival to suspicion, had the peer then crashed. This is T_D without the
-    /// network delay, which is the same for all detectors.
+    /// The mean time from a heartbeat's arrival to suspicion, had the peer then crashed. This is T_D without
+    /// the network delay, which is the same for all detectors.
     pub detection: Duration,
     /// False positives: heartbeats that arrived after the deadline.
     pub mistakes: u64,
@@ -88,9 +88,11 @@ pub fn replay(trace: &Trace, detector: &mut (impl Detector + ?Sized), level: f64
     }
 }
 
-/// Finds the lowest threshold that gives at most `mistakes_per_hour` false positives on the trace, to within 0.1%.
+/// Finds the lowest threshold that gives at most `mistakes_per_hour` false positives on the trace, to within
+/// 0.1%.
 ///
-/// Bisects the range of [`Method::levels`] with full replays, and returns its upper end if no threshold is enough.
+/// Bisects the range of [`Method::levels`] with full replays, and returns its upper end if no threshold is
+/// enough.
 pub fn calibrate(method: Method, trace: &Trace, mistakes_per_hour: f64) -> f64 {
     let (mut low, mut high) = method.levels(trace.interval());
     while high / low > 1.001 {

@@ -12,8 +12,8 @@ use crate::Beat;
 impl Trace {
     /// Formats the trace as text, at about 25 bytes per heartbeat.
     ///
-    /// The first line is `interval NANOS`. Each heartbeat is a line `ARRIVAL_NANOS SEQ`. A line `skip NANOS` records a
-    /// [`skip`](Self::skip).
+    /// The first line is `interval NANOS`. Each heartbeat is a line `ARRIVAL_NANOS SEQ`. A line `skip NANOS`
+    /// records a [`skip`](Self::skip).
     ///
     /// ```text
     /// interval 100000000
@@ -35,8 +35,8 @@ impl Trace {
         text
     }
 
-    /// Parses the contents of a file in the format of [`to_text`](Self::to_text), encoded as UTF-8, UTF-16 or UTF-32.
-    /// Comments may hold any bytes.
+    /// Parses the contents of a file in the format of [`to_text`](Self::to_text), encoded as UTF-8, UTF-16 or
+    /// UTF-32. Comments may hold any bytes.
     ///
     /// # Errors
     ///
@@ -47,12 +47,13 @@ impl Trace {
 
     /// Parses the format of [`to_text`](Self::to_text), also as a spreadsheet saves it.
     ///
-    /// Lines may end in LF, CRLF or CR. Byte-order marks, blank lines, comments from `#` to the end of the line, and
-    /// out-of-order heartbeats are ignored. So are titles before the header, lines without a number, sentences with
-    /// only one, and remarks after a line's two fields.
+    /// Lines may end in LF, CRLF or CR. Byte-order marks, blank lines, comments from `#` to the end of the
+    /// line, and out-of-order heartbeats are ignored. So are titles before the header, lines without a
+    /// number, sentences with only one, and remarks after a line's two fields.
     ///
-    /// Fields are separated by white space, `,`, `;` or `|`, and may be quoted. A number may have a fraction and an
-    /// exponent, as in `1.7e+06`, if its value is whole. Thousands separators are refused, because they are ambiguous.
+    /// Fields are separated by white space, `,`, `;` or `|`, and may be quoted. A number may have a fraction
+    /// and an exponent, as in `1.7e+06`, if its value is whole. Thousands separators are refused, because
+    /// they are ambiguous.
     ///
     /// # Errors
     ///
@@ -96,13 +97,15 @@ impl Trace {
     }
 }
 
-/// Whether a line starts with the keyword. In another case it must be followed by a number, or it may be a title.
+/// Whether a line starts with the keyword. In another case it must be followed by a number, or it may be a
+/// title.
 fn has_keyword(line: &[&str], keyword: &str) -> bool {
     line[0] == keyword
         || (line[0].eq_ignore_ascii_case(keyword) && line.get(1).is_some_and(|field| is_numeric(field)))
 }
 
-/// The number in a line's second field. A remark may follow, but no number: that may be the rest of a split one.
+/// The number in a line's second field. A remark may follow, but no number: that may be the rest of a split
+/// one.
 fn second_number(line: &[&str]) -> Option<u64> {
     if line.get(2).is_some_and(|field| is_numeric(field)) {
         return None;
@@ -110,7 +113,8 @@ fn second_number(line: &[&str]) -> Option<u64> {
     whole_number(line.get(1)?)
 }
 
-/// Whether a line cannot be a damaged heartbeat: it has no number, or it is a sentence with one number inside.
+/// Whether a line cannot be a damaged heartbeat: it has no number, or it is a sentence with one number
+/// inside.
 fn is_prose(line: &[&str]) -> bool {
     let words = line.iter().flat_map(|field| field.split_whitespace());
     let numbers = words.clone().filter(|word| word.contains(|c: char| c.is_ascii_digit())).count();

@@ -14,7 +14,8 @@ impl Watcher {
         nanos(at.since(self.start)) / nanos(self.config.interval).max(1)
     }
 
-    /// Sends or suppresses the heartbeats that are due. Sequence numbers follow the schedule, so a local pause leaves a gap in them.
+    /// Sends or suppresses the heartbeats that are due. Sequence numbers follow the schedule, so a local
+    /// pause leaves a gap in them.
     pub(super) fn send(&mut self) {
         if self.now < self.next_send {
             return;
@@ -71,7 +72,8 @@ impl Watcher {
 }
 
 impl Peer {
-    /// Whether to advertise that the peer may suppress its heartbeats: its messages arrive, and its detector has enough samples.
+    /// Whether to advertise that the peer may suppress its heartbeats: its messages arrive, and its detector
+    /// has enough samples.
     pub(super) fn counts(&self, now: Time, config: &Config) -> bool {
         let is_warmed_up = config.is_fixed() || self.monitor.samples() >= WARM_UP_BEATS;
         self.status == Status::Trusted && is_warmed_up && self.traffic.counts(now, config.interval)

@@ -1,4 +1,5 @@
-//! Pairs the clients' commands with log entries. Equal commands can be paired in several ways, so it is a bipartite matching.
+//! Pairs the clients' commands with log entries. Equal commands can be paired in several ways, so it is a
+//! bipartite matching.
 
 use crate::journal::{Action, Call, Entry, Journal};
 use crate::machine::{CallKind, Value};
@@ -6,7 +7,8 @@ use crate::release::Releases;
 use crate::report::text::short;
 
 pub(super) struct Pairing<'a> {
-    /// The entries that the model applies, each with its call. It leaves out repeats, and commands that failed as not done.
+    /// The entries that the model applies, each with its call. It leaves out repeats, and commands that
+    /// failed as not done.
     pub(super) entries: Vec<(&'a Entry, Option<usize>)>,
     /// The call and a description of each entry that is left out, or else of a command that has none.
     pub(super) anomalies: Vec<(usize, String)>,
@@ -87,8 +89,8 @@ fn may_have_sent(call: &Call, entry: &Entry, releases: &Releases) -> bool {
     versions.any(|release| release.same_command(&call.input.bytes, &command.bytes))
 }
 
-/// Returns each entry's call, and each call's entry. It first accounts for the entries that are least likely to be harmless
-/// repeats, and then for the successful calls.
+/// Returns each entry's call, and each call's entry. It first accounts for the entries that are least likely
+/// to be harmless repeats, and then for the successful calls.
 fn match_calls(
     log: &[&Entry],
     calls: &[Call],
@@ -142,7 +144,8 @@ struct Matching<'a> {
 }
 
 impl Matching<'_> {
-    /// Finds a mate along an augmenting path (Kuhn's algorithm). Only a vertex that `may_lose` its mate can be left without one.
+    /// Finds a mate along an augmenting path (Kuhn's algorithm). Only a vertex that `may_lose` its mate can
+    /// be left without one.
     fn claim(
         &mut self,
         side: usize,

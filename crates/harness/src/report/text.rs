@@ -44,7 +44,8 @@ pub(crate) fn contrast(values: [(&str, &str); 2]) -> String {
     lines.join("\n")
 }
 
-/// `Debug` text with the entries of each map and set in order, so that hash order does not look like a difference.
+/// `Debug` text with the entries of each map and set in order, so that hash order does not look like a
+/// difference.
 pub(crate) fn sorted(text: &str) -> String {
     sort_items(text, false)
 }

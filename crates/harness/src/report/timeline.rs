@@ -57,7 +57,8 @@ fn write_page(page: &mut String, report: &Report) -> fmt::Result {
     writeln!(page, "</table>\n</html>")
 }
 
-/// The clients share the first lane. A message or a call is in its sender's lane, and a fault spans its nodes.
+/// The clients share the first lane. A message or a call is in its sender's lane, and a fault spans its
+/// nodes.
 fn write_lanes(page: &mut String, members: &[NodeId], event: &Event) -> fmt::Result {
     let lanes = Vec::from_iter(
         event.nodes.iter().map(|id| members.binary_search(id).map_or(0, |position| position + 1)),

@@ -37,7 +37,8 @@ pub(super) struct Hosts {
     pub(super) latency: Range<Duration>,
     /// Held by each client during a call.
     pub(super) busy: [Mutex<()>; CLIENTS],
-    /// Held until the cluster has recovered from a lost disk, a replacement or an upgrade. It counts the spares in use.
+    /// Held until the cluster has recovered from a lost disk, a replacement or an upgrade. It counts the
+    /// spares in use.
     pub(super) operator: Mutex<usize>,
     pub(super) members: RefCell<Vec<NodeId>>,
     /// The members, and a node that is being added.

@@ -1,7 +1,7 @@
 //! Sends a client's concurrent gets as one query, and its concurrent puts as one command.
 //!
-//! A batch holds the calls that are made while its first one yields, so it grows with the load. It has no task, and ends when its last
-//! caller is dropped.
+//! A batch holds the calls that are made while its first one yields, so it grows with the load. It has no
+//! task, and ends when its last caller is dropped.
 
 mod shared;
 
@@ -76,7 +76,8 @@ impl Batcher {
         Call { batcher: self, membership: Some((batch, 0)) }
     }
 
-    /// Waits for the batches that have a cancelled put, or stops them. Their retries could otherwise apply it after the caller's next write.
+    /// Waits for the batches that have a cancelled put, or stops them. Their retries could otherwise apply it
+    /// after the caller's next write.
     pub(crate) async fn settle(&self) {
         let batches = {
             let abandoned = &mut lock(&self.state).abandoned;
@@ -110,7 +111,8 @@ impl Call<'_> {
 
     fn decode(&self, reply: Bytes) -> Result<Reply, Error> {
         let reply = match self.batcher.kind {
-            // A copy, so that a value which the caller keeps does not keep the batch's other replies in memory.
+            // A copy, so that a value which the caller keeps does not keep the batch's other replies in
+            // memory.
             Kind::Gets => Bytes::copy_from_slice(&reply),
             Kind::Puts => reply,
         };
@@ -148,7 +150,8 @@ impl fmt::Debug for Batcher {
     }
 }
 
-/// Proves that the cluster takes the largest batch of puts. After an attempt with an unknown outcome, its refusal would fail them all.
+/// Proves that the cluster takes the largest batch of puts. After an attempt with an unknown outcome, its
+/// refusal would fail them all.
 pub(crate) async fn probe(client: &Client<Store>) -> Result<(), Error> {
     match client.propose(StoreCommand(Command::Batch(Packed(vec![0; BATCH_BYTES_MAX].into())))).await {
         // A client that is denied the probe is also denied each put, so it sends no batch of them.

@@ -7,7 +7,8 @@ use crate::types::error::Refusal;
 use crate::types::message::{Command, Reply, StoreCommand, StoreReply};
 
 impl Kv {
-    /// A linearizable handle whose leases and keys under `quorate/` are exempt from the store's limit. It is for the quorate crates.
+    /// A linearizable handle whose leases and keys under `quorate/` are exempt from the store's limit. It is
+    /// for the quorate crates.
     #[doc(hidden)]
     #[must_use]
     pub fn for_own_records(&self) -> Self {

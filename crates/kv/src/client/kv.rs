@@ -25,15 +25,17 @@ use crate::types::txn::{Compare, TxnResult};
 use crate::types::wire::{self, Wire};
 use crate::{Condition, Entry, Error, Keys, LeaseId, Op, Revision, Scan, Store, Txn, Watch};
 
-/// The store's API, from a [`Member`](crate::Member) or from [`connect`](Self::connect). Clones share the connection.
+/// The store's API, from a [`Member`](crate::Member) or from [`connect`](Self::connect). Clones share the
+/// connection.
 ///
-/// Each call is linearizable, and retries through elections and failed servers for up to 15 s. A write is applied once.
+/// Each call is linearizable, and retries through elections and failed servers for up to 15 s. A write is
+/// applied once.
 ///
 /// # Errors
 ///
-/// Each call can fail with [`Error::Client`] if no majority answers in time. Its [outcome](Error::outcome) says whether a
-/// write may still take effect. A write can also fail with [`Error::TooLarge`] or [`Error::Full`], and then changes
-/// nothing.
+/// Each call can fail with [`Error::Client`] if no majority answers in time. Its [outcome](Error::outcome)
+/// says whether a write may still take effect. A write can also fail with [`Error::TooLarge`] or
+/// [`Error::Full`], and then changes nothing.
 ///
 /// # Cancel safety
 ///
@@ -56,8 +58,8 @@ pub struct Kv {
 
 /// # Connecting
 impl Kv {
-    /// Creates a client of the members behind `seed`: a DNS name, or addresses separated by commas. It connects on first
-    /// use. For other settings, convert a [`Client`].
+    /// Creates a client of the members behind `seed`: a DNS name, or addresses separated by commas. It
+    /// connects on first use. For other settings, convert a [`Client`].
     ///
     /// ```
     /// use std::sync::Arc;
@@ -100,10 +102,11 @@ impl Kv {
         Self { consistency, ..self.clone() }
     }
 
-    /// A handle that sends concurrent calls [together](crate::manual::semantics#batches), which raises their throughput. Clone it
-    /// for the tasks that share the connection.
+    /// A handle that sends concurrent calls [together](crate::manual::semantics#batches), which raises their
+    /// throughput. Clone it for the tasks that share the connection.
     ///
-    /// Each put keeps its own revision and result. It proposes one command, to learn whether the cluster takes batches.
+    /// Each put keeps its own revision and result. It proposes one command, to learn whether the cluster
+    /// takes batches.
     ///
     /// # Errors
     ///
@@ -139,7 +142,8 @@ impl Kv {
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>, Error> {
         let key = key.as_ref();
         Size::Key.check(key.len() as u64)?;
-        // The call counts as in flight until this function returns, even if it goes alone. Later calls then form a batch.
+        // The call counts as in flight until this function returns, even if it goes alone. Later calls then
+        // form a batch.
         let mut call;
         let mut batched_reply = None;
         if self.is_batching && self.consistency == Consistency::Linearizable {
@@ -202,14 +206,16 @@ impl Kv {
         Ok(self.txn(Txn::new().then(Op::delete(keys))).await?.results.iter().map(|result| result.count).sum())
     }
 
-    /// Reads a key, and the store's revision at that moment. [`watch_from`](Self::watch_from) the next revision misses no change.
+    /// Reads a key, and the store's revision at that moment. [`watch_from`](Self::watch_from) the next
+    /// revision misses no change.
     pub async fn get_with_revision(&self, key: impl AsRef<[u8]>) -> Result<(Option<Entry>, Revision), Error> {
         Size::Key.check(key.as_ref().len() as u64)?;
         let mut page = self.scan_page(self.consistency, Keys::one(key), None, 1, true).await?;
         Ok((page.entries.pop(), page.current))
     }
 
-    /// Puts a value that is deleted when the lease ends. It fails with [`Error::LeaseNotFound`] if that has ended.
+    /// Puts a value that is deleted when the lease ends. It fails with [`Error::LeaseNotFound`] if that has
+    /// ended.
     #[doc(alias("ttl", "expire"))]
     pub async fn put_with_lease(
         &self,
@@ -220,10 +226,11 @@ impl Kv {
         Ok(self.txn(Txn::new().then(Op::put_with_lease(key, value, lease))).await?.revision)
     }
 
-    /// Deletes a prefix or a range of any size, in key order, with one revision for each part of up to about 4 MiB. Returns the
-    /// number of deleted keys.
+    /// Deletes a prefix or a range of any size, in key order, with one revision for each part of up to about
+    /// 4 MiB. Returns the number of deleted keys.
     ///
-    /// It is not atomic: a key that is put meanwhile may stay. After an error or a cancellation, call it again to delete the rest.
+    /// It is not atomic: a key that is put meanwhile may stay. After an error or a cancellation, call it
+    /// again to delete the rest.
     pub async fn delete_in_parts(&self, keys: impl Into<Keys>) -> Result<u64, Error> {
         let mut rest = Some(keys.into());
         let mut deleted = 0;
@@ -246,7 +253,8 @@ impl Kv {
         Ok(deleted)
     }
 
-    /// Deletes as many of the first keys as one page of a scan lists. Returns their number, and the keys that are left.
+    /// Deletes as many of the first keys as one page of a scan lists. Returns their number, and the keys that
+    /// are left.
     async fn delete_part(&self, keys: Keys) -> Result<(u64, Option<Keys>), Error> {
         let page = self.scan_page(Consistency::Linearizable, keys.clone(), None, u64::MAX, false).await?;
         let part = page.next.as_ref().map_or(keys.clone(), |next| Keys::range(keys.start(), next));
@@ -298,10 +306,12 @@ impl Kv {
 
     /// Puts a value if the key has the `expected` one. Returns whether it did so.
     ///
-    /// Like [`put`](Self::put), it takes the key off any lease. Both values count towards the size of a transaction. To
-    /// keep a lease or to replace a large value, use [`txn`](Self::txn) with [`Condition::unchanged`].
+    /// Like [`put`](Self::put), it takes the key off any lease. Both values count towards the size of a
+    /// transaction. To keep a lease or to replace a large value, use [`txn`](Self::txn) with
+    /// [`Condition::unchanged`].
     ///
-    /// It compares bytes, and equal typed values can have different encodings. Change those with [`update`](Self::update).
+    /// It compares bytes, and equal typed values can have different encodings. Change those with
+    /// [`update`](Self::update).
     ///
     /// ```
     /// use quorate_kv::{Error, Kv};
@@ -345,12 +355,14 @@ impl Kv {
         Scan::new(self.clone(), keys.into())
     }
 
-    /// Counts the keys of a prefix or a range, at one revision. It reads their keys, so its cost grows with their number.
+    /// Counts the keys of a prefix or a range, at one revision. It reads their keys, so its cost grows with
+    /// their number.
     pub async fn count(&self, keys: impl Into<Keys>) -> Result<u64, Error> {
         self.scan(keys).count().await
     }
 
-    /// Watches a key, a prefix or a range. The watch has each change that is committed after this call returns.
+    /// Watches a key, a prefix or a range. The watch has each change that is committed after this call
+    /// returns.
     ///
     /// ```
     /// use quorate_kv::{Error, Keys, Kv};
@@ -371,7 +383,8 @@ impl Kv {
         Watch::from_now(self.clone(), keys.into()).await
     }
 
-    /// Watches from a past or future revision, inclusive. To follow a [scan](Self::scan), pass its revision plus one.
+    /// Watches from a past or future revision, inclusive. To follow a [scan](Self::scan), pass its revision
+    /// plus one.
     pub fn watch_from(&self, keys: impl Into<Keys>, revision: Revision) -> Watch {
         Watch::from_revision(self.clone(), keys.into(), revision, ReadToken::default())
     }
@@ -386,7 +399,8 @@ impl Kv {
 /// | change a value, and keep a newer release's fields | [`update`](Self::update) |
 /// | read a value that you copy or write in a transaction | [`get_checked`](Self::get_checked) |
 impl Kv {
-    /// Reads and [decodes](Entry::decode) a typed value. It ignores the stored fields that `T` lacks, such as those of a newer release.
+    /// Reads and [decodes](Entry::decode) a typed value. It ignores the stored fields that `T` lacks, such as
+    /// those of a newer release.
     ///
     /// To change a value, use [`update`](Self::update), which keeps those fields.
     ///
@@ -514,8 +528,8 @@ impl From<Client<Store>> for Kv {
     }
 }
 
-/// Repeats a read that a member's database failed, for 2.5 s. A damaged member is quarantined within a second, and the
-/// client then moves to another.
+/// Repeats a read that a member's database failed, for 2.5 s. A damaged member is quarantined within a
+/// second, and the client then moves to another.
 async fn retry_past_damage<T, F: Future<Output = Result<T, Error>>>(
     read: impl Fn() -> F,
 ) -> Result<T, Error> {

@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::types::error::ClientError;
 use crate::{Error, Kv, LeaseId};
 
-/// A lease that a background task renews, from [`Kv::lease`]. After a drop or a crash, it ends within its time to live.
+/// A lease that a background task renews, from [`Kv::lease`]. After a drop or a crash, it ends within its
+/// time to live.
 ///
 /// ```
 /// use std::time::Duration;
@@ -73,8 +74,9 @@ impl Lease {
         self.id
     }
 
-    /// Returns when the lease may end because renewals have failed, a tenth of its time to live before the store could
-    /// expire it. A revocation by another client is noticed at the next renewal. It is cancel safe.
+    /// Returns when the lease may end because renewals have failed, a tenth of its time to live before the
+    /// store could expire it. A revocation by another client is noticed at the next renewal. It is cancel
+    /// safe.
     ///
     /// The renewals have then stopped, until [`resume`](Self::resume).
     pub async fn lost(&self) {
@@ -87,8 +89,9 @@ impl Lease {
         }
     }
 
-    /// Starts the renewals again after the lease was [lost](Self::lost). An outage of the whole cluster does not use up a lease, so
-    /// it and its keys may still exist. Earlier watches of its status and its events end.
+    /// Starts the renewals again after the lease was [lost](Self::lost). An outage of the whole cluster does
+    /// not use up a lease, so it and its keys may still exist. Earlier watches of its status and its events
+    /// end.
     ///
     /// # Errors
     ///
@@ -167,7 +170,8 @@ impl LeaseStatus {
 pub enum LeaseEvent {
     /// The store confirmed a renewal.
     Renewed,
-    /// A renewal failed. After a [transient](Error::is_transient) error, it is retried while the lease is valid.
+    /// A renewal failed. After a [transient](Error::is_transient) error, it is retried while the lease is
+    /// valid.
     RenewalFailed(Error),
 }
 

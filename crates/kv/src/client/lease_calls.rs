@@ -27,7 +27,8 @@ impl Kv {
         Lease::start(self.clone(), self.lease_call(Command::Grant(ttl))).await
     }
 
-    /// Renews an existing lease, now and then in the background. It fails with [`Error::LeaseNotFound`] if the lease has ended.
+    /// Renews an existing lease, now and then in the background. It fails with [`Error::LeaseNotFound`] if
+    /// the lease has ended.
     pub async fn keep_alive(&self, lease: LeaseId) -> Result<Lease, Error> {
         Lease::start(self.clone(), self.lease_call(Command::Renew(lease))).await
     }
@@ -37,8 +38,8 @@ impl Kv {
         Ok(self.lease_call(Command::Grant(ttl)).await?.0)
     }
 
-    /// Starts a lease's time to live again, ahead of this client's other calls. It fails with [`Error::LeaseNotFound`] if the
-    /// lease has ended.
+    /// Starts a lease's time to live again, ahead of this client's other calls. It fails with
+    /// [`Error::LeaseNotFound`] if the lease has ended.
     pub async fn renew(&self, lease: LeaseId) -> Result<(), Error> {
         self.lease_call(Command::Renew(lease)).await.map(drop)
     }
@@ -48,12 +49,14 @@ impl Kv {
         Ok(self.lease_call(Command::Inspect(lease)).await?.1)
     }
 
-    /// Ends a lease, and deletes its keys in one revision. It fails with [`Error::LeaseNotFound`] if it has ended.
+    /// Ends a lease, and deletes its keys in one revision. It fails with [`Error::LeaseNotFound`] if it has
+    /// ended.
     pub async fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
         self.propose(Command::Revoke(lease)).await.map(drop)
     }
 
-    /// Lists all leases by ID, each with its first keys. A long list is read in pages, so it is not of one moment.
+    /// Lists all leases by ID, each with its first keys. A long list is read in pages, so it is not of one
+    /// moment.
     ///
     /// # Errors
     ///

@@ -18,14 +18,15 @@ impl Kv {
     /// Sets the limits of the whole cluster. It deletes no key. The history shrinks with later writes, or at
     /// [`Member::reclaim_space`](crate::Member::reclaim_space).
     ///
-    /// To change one limit, use [`set_bytes_max`](Self::set_bytes_max) or [`set_history_bytes_max`](Self::set_history_bytes_max),
-    /// which keep a concurrent change of another.
+    /// To change one limit, use [`set_bytes_max`](Self::set_bytes_max) or
+    /// [`set_history_bytes_max`](Self::set_history_bytes_max), which keep a concurrent change of another.
     #[doc(alias("quota", "compact"))]
     pub async fn set_limits(&self, limits: Limits) -> Result<(), Error> {
         self.propose(Command::SetLimits(limits)).await.map(drop)
     }
 
-    /// Sets [`Limits::bytes_max`] alone, so a concurrent change of another limit is kept. Returns the limits in force.
+    /// Sets [`Limits::bytes_max`] alone, so a concurrent change of another limit is kept. Returns the limits
+    /// in force.
     ///
     /// # Errors
     ///

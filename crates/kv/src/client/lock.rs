@@ -1,7 +1,8 @@
 //! Locks and leader elections, with fencing tokens.
 //!
-//! Each holder or waiter puts a key on a lease of its own: the name, a zero byte, and the lease's ID in hexadecimal. The key
-//! with the lowest `create_revision` holds the lock, and each waiter watches only the key before its own.
+//! Each holder or waiter puts a key on a lease of its own: the name, a zero byte, and the lease's ID in
+//! hexadecimal. The key with the lowest `create_revision` holds the lock, and each waiter watches only the
+//! key before its own.
 //!
 //! To keep a task running in one process, or to run it at intervals, use a [`job`].
 //!
@@ -38,8 +39,9 @@ use crate::{Condition, Entry, Error, Keys, Kv, Lease, LeaseId, Op, Revision, Sca
 
 /// # Locks and elections
 impl Kv {
-    /// Waits for a [lock](crate::lock), in order of arrival and through outages. The lock of a process that has crashed is free
-    /// after `ttl`. It fails with [`Error::LeaseNotFound`] if the link is too slow to renew a lease of that `ttl`.
+    /// Waits for a [lock](crate::lock), in order of arrival and through outages. The lock of a process that
+    /// has crashed is free after `ttl`. It fails with [`Error::LeaseNotFound`] if the link is too slow to
+    /// renew a lease of that `ttl`.
     ///
     /// ```
     /// use std::time::Duration;
@@ -57,7 +59,8 @@ impl Kv {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future leaves the queue, in an outage only after `ttl`. One that is not polled for `ttl` loses its place, so it does not block the others.
+    /// Dropping the future leaves the queue, in an outage only after `ttl`. One that is not polled for `ttl`
+    /// loses its place, so it does not block the others.
     #[doc(alias = "mutex")]
     pub async fn lock(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<Lock, Error> {
         self.campaign(name, "", ttl).await
@@ -66,8 +69,8 @@ impl Kv {
     /// Takes a lock if no one holds it or waits for it, and returns `None` otherwise.
     pub async fn try_lock(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<Option<Lock>, Error> {
         let queue = Queue::new(self, name);
-        // A claim that fails stands in the queue until it is revoked. If each call made one, the queue of a busy lock would
-        // never be empty.
+        // A claim that fails stands in the queue until it is revoked. If each call made one, the queue of a
+        // busy lock would never be empty.
         let releasing = self.releases.borrow().clone();
         let mut holder = queue.holder().await?.0;
         // The holder may be a guard that the caller has just dropped.
@@ -89,7 +92,8 @@ impl Kv {
         }
     }
 
-    /// Waits to become the leader of an election, as for [`lock`](Self::lock), and publishes `value`, such as an address.
+    /// Waits to become the leader of an election, as for [`lock`](Self::lock), and publishes `value`, such as
+    /// an address.
     #[doc(alias("elect", "leader election"))]
     pub async fn campaign(
         &self,
@@ -118,9 +122,11 @@ impl Kv {
         Observer { queue: Queue::new(self, name), watch: None, reported: None }
     }
 
-    /// Waits, for up to 2 s, until the locks that were dropped through this handle and its clones are released.
+    /// Waits, for up to 2 s, until the locks that were dropped through this handle and its clones are
+    /// released.
     ///
-    /// Call it before you stop a [`Member`](crate::Member) or exit. Otherwise such a lock may stay taken for its time to live.
+    /// Call it before you stop a [`Member`](crate::Member) or exit. Otherwise such a lock may stay taken for
+    /// its time to live.
     pub async fn locks_released(&self) {
         self.wait_for_releases(BTreeSet::is_empty).await;
     }
@@ -142,10 +148,11 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// The fencing token, which is greater than that of each earlier holder. Send it with each request to an outside resource,
-    /// which must refuse a token below the highest that it has seen.
+    /// The fencing token, which is greater than that of each earlier holder. Send it with each request to an
+    /// outside resource, which must refuse a token below the highest that it has seen.
     ///
-    /// After a restore, that needs [`Store::with_monotonic_revisions`](crate::Store::with_monotonic_revisions).
+    /// After a restore, that needs
+    /// [`Store::with_monotonic_revisions`](crate::Store::with_monotonic_revisions).
     pub fn token(&self) -> Revision {
         self.token
     }
@@ -160,11 +167,11 @@ impl Lock {
         &self.lease
     }
 
-    /// Returns when the lock may pass to another holder: when its lease is [lost](Lease::lost) or revoked, or when its key is
-    /// deleted or overwritten. It is cancel safe.
+    /// Returns when the lock may pass to another holder: when its lease is [lost](Lease::lost) or revoked, or
+    /// when its key is deleted or overwritten. It is cancel safe.
     ///
-    /// The next holder can start a moment before this one learns of a revocation or a deletion, so guard writes with
-    /// [`is_held`](Self::is_held).
+    /// The next holder can start a moment before this one learns of a revocation or a deletion, so guard
+    /// writes with [`is_held`](Self::is_held).
     pub async fn lost(&self) {
         select(pin!(self.lease.lost()), pin!(self.key_watch.lost(&self.claim))).await;
     }
@@ -236,7 +243,8 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Returns the holder: at once on the first call, and then when it or its value has changed. It may skip a brief holder.
+    /// Returns the holder: at once on the first call, and then when it or its value has changed. It may skip
+    /// a brief holder.
     ///
     /// # Cancel safety
     ///
@@ -340,8 +348,8 @@ impl Queue {
                 .position(|entry| entry.key == claim.key)
                 .ok_or(Error::LeaseNotFound(claim.lease))?;
             let Some(ahead) = claims[..own].last() else { return Ok(claims[own].create_revision) };
-            // Watching only the claim ahead makes a release wake one waiter. That claim may also have left without ever holding
-            // the lock, so the queue is read again.
+            // Watching only the claim ahead makes a release wake one waiter. That claim may also have left
+            // without ever holding the lock, so the queue is read again.
             let _ = scan.watch_keys(Keys::one(&ahead.key)).next().await;
         }
     }
@@ -349,7 +357,8 @@ impl Queue {
 
 /// Repeats `call` while it fails with a transient error.
 ///
-/// A waiter must not give up its claim in an outage. The claim's lease would outlast the outage, and block the waiter's next claim.
+/// A waiter must not give up its claim in an outage. The claim's lease would outlast the outage, and block
+/// the waiter's next claim.
 async fn through_outages<T, F: Future<Output = Result<T, Error>>>(call: impl Fn() -> F) -> Result<T, Error> {
     loop {
         match call().await {
@@ -404,7 +413,8 @@ impl Drop for Release {
     }
 }
 
-/// How many leases in a row may end without a renewal before a call gives up. A slow link may never keep a short one alive.
+/// How many leases in a row may end without a renewal before a call gives up. A slow link may never keep a
+/// short one alive.
 const LOSSES_MAX: usize = 3;
 /// A revocation in the background keeps a member running, so it must end soon.
 const REVOCATION_MAX: Duration = Duration::from_secs(2);

@@ -17,11 +17,13 @@ use crate::{Change, Entry, Error, Keys, Kv, Revision};
 
 /// A local copy of some keys, from [`Kv::mirror`]. A read sends no message.
 ///
-/// The copy is always the store's state at one revision, so it shows a transaction whole. Like a [watch](crate::Watch), it can be
-/// behind the store, even right after your own write. During an outage it keeps its last state, and afterwards it catches up. It
-/// loads the keys again if the store has compacted the missed changes or was restored.
+/// The copy is always the store's state at one revision, so it shows a transaction whole. Like a
+/// [watch](crate::Watch), it can be behind the store, even right after your own write. During an outage it
+/// keeps its last state, and afterwards it catches up. It loads the keys again if the store has compacted the
+/// missed changes or was restored.
 ///
-/// Clones share the copy. Dropping the last one stops it. It holds all its keys and values in memory, and twice while it reloads.
+/// Clones share the copy. Dropping the last one stops it. It holds all its keys and values in memory, and
+/// twice while it reloads.
 #[derive(Clone)]
 #[must_use = "a mirror stops when it is dropped"]
 #[doc(alias("cache", "informer", "local copy"))]
@@ -43,7 +45,8 @@ type Entries = BTreeMap<Bytes, Entry>;
 pub struct MirrorStatus {
     /// The revision of the latest load or change. It is `None` until the keys are loaded.
     pub revision: Option<Revision>,
-    /// Why the latest attempt to load or follow the keys has failed. It is cleared once the copy has caught up.
+    /// Why the latest attempt to load or follow the keys has failed. It is cleared once the copy has caught
+    /// up.
     pub error: Option<Error>,
     /// Counts the loads and changes. A revision could not, because a restore can repeat it.
     updates: u64,
@@ -65,7 +68,8 @@ pub enum MirrorEvent {
 
 /// # Local copies
 impl Kv {
-    /// Starts to keep a local copy of the keys. It waits for a cluster that is still starting or has no majority.
+    /// Starts to keep a local copy of the keys. It waits for a cluster that is still starting or has no
+    /// majority.
     ///
     /// ```
     /// use quorate_kv::{Error, Keys, Kv};
@@ -105,19 +109,22 @@ impl Mirror {
         }
     }
 
-    /// Waits until the keys are loaded. The copy then has each write that was acknowledged before [`Kv::mirror`] was called.
+    /// Waits until the keys are loaded. The copy then has each write that was acknowledged before
+    /// [`Kv::mirror`] was called.
     ///
-    /// It has no timeout of its own, and is cancel safe. Meanwhile [`health`](Handle::health) says what the mirror waits for.
+    /// It has no timeout of its own, and is cancel safe. Meanwhile [`health`](Handle::health) says what the
+    /// mirror waits for.
     ///
     /// # Errors
     ///
-    /// The error that has stopped the mirror, such as a misspelt service, a revoked secret or a stopped member.
+    /// The error that has stopped the mirror, such as a misspelt service, a revoked secret or a stopped
+    /// member.
     pub async fn loaded(&self) -> Result<(), Error> {
         self.wait_for_updates(1).await.map(drop)
     }
 
-    /// Waits until the copy has been loaded or changed since this clone's previous call. Several changes may end one wait, so use
-    /// [`events`](Handle::events) to see each. It is cancel safe.
+    /// Waits until the copy has been loaded or changed since this clone's previous call. Several changes may
+    /// end one wait, so use [`events`](Handle::events) to see each. It is cancel safe.
     ///
     /// # Errors
     ///
@@ -127,12 +134,13 @@ impl Mirror {
         Ok(())
     }
 
-    /// The copy's entry for a whole key, including its prefix. It is `None` for a key that is not mirrored, too.
+    /// The copy's entry for a whole key, including its prefix. It is `None` for a key that is not mirrored,
+    /// too.
     ///
     /// # Errors
     ///
-    /// A [transient](Error::is_transient) error until the keys are [loaded](Self::loaded), so that a missing copy does not look empty.
-    /// Once the mirror has stopped, the error that has stopped it.
+    /// A [transient](Error::is_transient) error until the keys are [loaded](Self::loaded), so that a missing
+    /// copy does not look empty. Once the mirror has stopped, the error that has stopped it.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>, Error> {
         self.check_readable()?;
         Ok(self.entries.read().unwrap_or_else(PoisonError::into_inner).get(key.as_ref()).cloned())
@@ -194,8 +202,8 @@ impl Handle for Mirror {
         self.observer.events()
     }
 
-    /// Succeeds once the keys are loaded, unless the latest attempt to follow them has failed. A member's own mirror also
-    /// needs that member to be healthy.
+    /// Succeeds once the keys are loaded, unless the latest attempt to follow them has failed. A member's own
+    /// mirror also needs that member to be healthy.
     fn health(&self) -> Result<(), Unhealthy> {
         self.task.health()?;
         match self.observer.status() {

@@ -11,9 +11,10 @@ use crate::{Entry, Error, Keys, Kv, Revision, Watch};
 
 /// Reads keys in order, in pages, as they were at one revision. It holds nothing on the server.
 ///
-/// A scan can go on after the store has compacted that revision, as may happen if the caller rewrites each key that it reads.
-/// To that end, it keeps in memory the old entries of the unread keys that change. This has two limits: the store's history must
-/// cover the writes made while two pages are read, and those old entries must fit in 16 MiB.
+/// A scan can go on after the store has compacted that revision, as may happen if the caller rewrites each
+/// key that it reads. To that end, it keeps in memory the old entries of the unread keys that change. This
+/// has two limits: the store's history must cover the writes made while two pages are read, and those old
+/// entries must fit in 16 MiB.
 ///
 /// ```
 /// use quorate_kv::{Error, Keys, Kv};
@@ -42,7 +43,8 @@ pub struct Scan {
     read_token: Option<ReadToken>,
     has_values: bool,
     store_revision: Option<Revision>,
-    /// Turns a page of a later revision into one of `revision`, which may have been compacted. The first page sets it.
+    /// Turns a page of a later revision into one of `revision`, which may have been compacted. The first page
+    /// sets it.
     overlay: Option<Overlay>,
 }
 
@@ -66,7 +68,8 @@ impl Scan {
         Self { revision: Some(revision), overlay: None, ..self }
     }
 
-    /// Limits a page to this many entries, at least 1. A page also ends at about 256 KiB, so it may have fewer.
+    /// Limits a page to this many entries, at least 1. A page also ends at about 256 KiB, so it may have
+    /// fewer.
     #[doc(alias = "limit")]
     pub fn page_size(self, entries: usize) -> Self {
         Self { page_size: entries as u64, ..self }
@@ -95,22 +98,26 @@ impl Scan {
     ///
     /// # Errors
     ///
-    /// [`Error::Compacted`] once the history has lost the revision, and [`Error::FutureRevision`] if it does not exist yet.
-    /// [`Error::Restored`] if the cluster was restored meanwhile. After a [transient](Error::is_transient) error, call again.
+    /// [`Error::Compacted`] once the history has lost the revision, and [`Error::FutureRevision`] if it does
+    /// not exist yet. [`Error::Restored`] if the cluster was restored meanwhile. After a
+    /// [transient](Error::is_transient) error, call again.
     pub async fn next_page(&mut self) -> Result<Option<Vec<Entry>>, Error> {
         while let Some(keys) = self.rest.clone() {
-            // After the first page, a local read could reach a server that lacks the scan's revision. A sequential read waits
-            // until the server has caught up with the client's token, which covers that page. A stronger level is not lowered,
-            // because a server that is cut off may not have had its state checked against its peers'.
+            // After the first page, a local read could reach a server that lacks the scan's revision. A
+            // sequential read waits until the server has caught up with the client's token, which covers that
+            // page. A stronger level is not lowered, because a server that is cut off may not have had its
+            // state checked against its peers'.
             let consistency = match self.kv.consistency {
                 Consistency::Local if self.read_token.is_some() => Consistency::Sequential,
                 consistency => consistency,
             };
-            // The page is read at the overlay's base, without the entries that were put after the scan's own revision.
+            // The page is read at the overlay's base, without the entries that were put after the scan's own
+            // revision.
             let revisions = self.revision.map(|own| (self.overlay.as_ref().map_or(own, Overlay::base), own));
             let read =
                 self.kv.scan_page(consistency, keys.clone(), revisions, self.page_size, self.has_values);
-            // Meanwhile the overlay fetches the old entries of the keys that have changed, which moves its base forward.
+            // Meanwhile the overlay fetches the old entries of the keys that have changed, which moves its
+            // base forward.
             let follow = async {
                 let Some(overlay) = &mut self.overlay else { return Ok(()) };
                 overlay.follow(&self.kv, consistency, &keys, self.has_values).await
@@ -173,8 +180,8 @@ impl Scan {
         Ok(count)
     }
 
-    /// Watches the same keys from the next revision, so that no change is missed or seen twice. Before the first page, it
-    /// watches from revision 1.
+    /// Watches the same keys from the next revision, so that no change is missed or seen twice. Before the
+    /// first page, it watches from revision 1.
     #[doc(alias = "list and watch")]
     pub fn watch(&self) -> Watch {
         self.watch_keys(self.keys.clone())

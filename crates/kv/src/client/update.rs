@@ -25,9 +25,10 @@ const CONFLICTS_MAX: Duration = Duration::from_secs(15);
 impl Kv {
     /// Changes a typed value atomically, and returns what `change` returns.
     ///
-    /// `change` gets the current value, or `None` if the key does not exist. Set it to `None` to delete the key. If another writer
-    /// changes the key meanwhile, `change` runs again on the new value, so it should have no other effect. A value that `change`
-    /// leaves as it was is not written, unless it has a field that `schema` declares as removed. The key keeps its lease.
+    /// `change` gets the current value, or `None` if the key does not exist. Set it to `None` to delete the
+    /// key. If another writer changes the key meanwhile, `change` runs again on the new value, so it should
+    /// have no other effect. A value that `change` leaves as it was is not written, unless it has a field
+    /// that `schema` declares as removed. The key keeps its lease.
     ///
     /// ```
     /// use quorate_kv::raft::state_machine::Schema;
@@ -50,16 +51,19 @@ impl Kv {
     ///
     /// # Fields that `T` lacks
     ///
-    /// Under [`Schema::exact`], the stored fields that `T` does not read are written back with the changed value. So an older release can
-    /// change a value to which a newer one has added a field.
+    /// Under [`Schema::exact`], the stored fields that `T` does not read are written back with the changed
+    /// value. So an older release can change a value to which a newer one has added a field.
     ///
-    /// - A field stays at its place: in the struct under the same field, map key and variant. It also stays if you replace that struct.
+    /// - A field stays at its place: in the struct under the same field, map key and variant. It also stays
+    ///   if you replace that struct.
     /// - An item of a list or set keeps its fields if that item is unchanged.
     /// - If `change` deletes a struct and adds none, the struct's fields are deleted too.
-    /// - Otherwise the field has no place, and the call fails. Examples are a changed item of a list, a struct that has moved, a
-    ///   change to another variant, and a change to or from a default struct that `skip_serializing_if` leaves out.
+    /// - Otherwise the field has no place, and the call fails. Examples are a changed item of a list, a
+    ///   struct that has moved, a change to another variant, and a change to or from a default struct that
+    ///   `skip_serializing_if` leaves out.
     ///
-    /// The call also fails if one struct has a field that `T` lacks and lacks a field that `T` writes, because that looks like a rename.
+    /// The call also fails if one struct has a field that `T` lacks and lacks a field that `T` writes,
+    /// because that looks like a rename.
     ///
     /// The other schemas keep no such field. They are applied as in [`Entry::decode_checked`].
     ///
@@ -69,8 +73,9 @@ impl Kv {
     ///
     /// # Errors
     ///
-    /// - [`Error::Codec`] if the stored value does not fit `T`. Under [`Schema::exact`], also if the write would lose a stored field: one that
-    ///   has no place, or one that `T` reads and does not write because of `skip_serializing`. Nothing is written then.
+    /// - [`Error::Codec`] if the stored value does not fit `T`. Under [`Schema::exact`], also if the write
+    ///   would lose a stored field: one that has no place, or one that `T` reads and does not write because
+    ///   of `skip_serializing`. Nothing is written then.
     /// - [`Error::Conflict`] if other writers kept coming first for 15 s.
     /// - Otherwise as for [`txn`](Self::txn). After an unknown outcome, the change may have been applied.
     #[doc(alias("read-modify-write", "compare_and_swap", "modify"))]
@@ -112,7 +117,8 @@ where
         if started.elapsed() >= CONFLICTS_MAX {
             return Err(Error::Conflict { key: key.to_vec().into() });
         }
-        // The writers that have lost one round must pause for different times. Their answers have taken different times.
+        // The writers that have lost one round must pause for different times. Their answers have taken
+        // different times.
         let seed = attempt.revision ^ started.elapsed().as_nanos() as u64;
         let backoff = backoff
             .get_or_insert_with(|| Backoff::new(PAUSE_MIN, PAUSE_MAX, Jitter::Full, Rng::from_seed(seed)));

@@ -1,7 +1,8 @@
 //! Follows the changes of some keys.
 //!
-//! A watch has two sources. Raft's change feed delivers current changes, but can have gaps. The store's history fills a gap, and
-//! serves a watch that starts in the past. The last page of the history comes with a subscription that starts where the page ends.
+//! A watch has two sources. Raft's change feed delivers current changes, but can have gaps. The store's
+//! history fills a gap, and serves a watch that starts in the past. The last page of the history comes with a
+//! subscription that starts where the page ends.
 
 mod history;
 
@@ -23,11 +24,12 @@ use self::history::{Fetched, Read, Reading, started};
 use crate::types::message::{Event, Query, Reply, StoreEvent, unexpected};
 use crate::{Change, Error, Keys, Kv, Revision};
 
-/// Yields the changes of some keys: each revision once, whole and in order, across elections and failed servers.
+/// Yields the changes of some keys: each revision once, whole and in order, across elections and failed
+/// servers.
 ///
-/// It is also a [`Stream`], which ends after an error that is not [transient](Error::is_transient). A client's watches share
-/// their requests, and each buffers up to about 1 MiB while it is not awaited. A slower one reads from the history, and delays
-/// nothing else.
+/// It is also a [`Stream`], which ends after an error that is not [transient](Error::is_transient). A
+/// client's watches share their requests, and each buffers up to about 1 MiB while it is not awaited. A
+/// slower one reads from the history, and delays nothing else.
 #[must_use = "a watch does nothing unless it is awaited"]
 pub struct Watch {
     kv: Kv,
@@ -39,7 +41,8 @@ pub struct Watch {
     feed: Option<Subscription<StoreEvent>>,
     /// While it is set, the history is read in place of the feed.
     reading: Option<Reading>,
-    /// Whether `reading` is a probe of `next_until`. A probe only speeds up the progress: the feed has the same changes.
+    /// Whether `reading` is a probe of `next_until`. A probe only speeds up the progress: the feed has the
+    /// same changes.
     is_probing: bool,
     /// Identifies the log that the revisions belong to, so that a restore is noticed.
     read_token: ReadToken,
@@ -82,8 +85,8 @@ impl Watch {
 
     /// Fills in [`Change::previous`]. Call it before the first [`next`](Self::next).
     ///
-    /// The changes then come from the history, which must still have them. That costs a read for each batch. Servers of
-    /// release 0.1.2 refuse it.
+    /// The changes then come from the history, which must still have them. That costs a read for each batch.
+    /// Servers of release 0.1.2 refuse it.
     #[doc(alias = "prev_kv")]
     pub fn with_previous(mut self) -> Self {
         self.has_previous = true;
@@ -93,7 +96,8 @@ impl Watch {
         self
     }
 
-    /// The revision up to which all changes have been yielded. To continue in another process, watch from the next one.
+    /// The revision up to which all changes have been yielded. To continue in another process, watch from the
+    /// next one.
     ///
     /// It also follows the store while only other keys change, with a delay of up to 2 s.
     #[doc(alias("progress notify", "bookmark"))]
@@ -115,14 +119,15 @@ impl Watch {
     ///
     /// # Errors
     ///
-    /// After a [transient](Error::is_transient) error, call again, and nothing is missed. Any other is final. After
-    /// [`Error::Compacted`] or [`Error::Restored`], [scan](Kv::scan) and watch from there.
+    /// After a [transient](Error::is_transient) error, call again, and nothing is missed. Any other is final.
+    /// After [`Error::Compacted`] or [`Error::Restored`], [scan](Kv::scan) and watch from there.
     pub async fn next(&mut self) -> Result<Vec<Change>, Error> {
         poll_fn(|cx| self.poll_changes(cx)).await
     }
 
-    /// Like [`next`](Self::next), but returns `None` once the [progress](Self::progress) has reached `revision`. It asks the
-    /// store instead of waiting for a change, so it brings a cache up to date with a read or a write.
+    /// Like [`next`](Self::next), but returns `None` once the [progress](Self::progress) has reached
+    /// `revision`. It asks the store instead of waiting for a change, so it brings a cache up to date with a
+    /// read or a write.
     ///
     /// # Cancel safety
     ///
@@ -181,7 +186,8 @@ impl Watch {
         }
     }
 
-    /// Takes the oldest revision that has been received whole. Without one, returns the error that has ended the watch, if any.
+    /// Takes the oldest revision that has been received whole. Without one, returns the error that has ended
+    /// the watch, if any.
     fn pop(&mut self) -> Option<Result<Vec<Change>, Error>> {
         let revision = match self.received.front() {
             Some(change) if change.revision < self.from.0 => change.revision,

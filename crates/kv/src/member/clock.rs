@@ -1,7 +1,8 @@
 //! Moves the replicated clock, on which leases expire.
 //!
-//! The clock moves only with commands, so the leader proposes an empty one, a tick, when a lease is due. A new leader that has
-//! restarted or lagged does not know how much time has passed since the last command. A few earlier ticks bound that loss.
+//! The clock moves only with commands, so the leader proposes an empty one, a tick, when a lease is due. A
+//! new leader that has restarted or lagged does not know how much time has passed since the last command. A
+//! few earlier ticks bound that loss.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -20,7 +21,8 @@ use crate::types::message::{Command, StoreCommand};
 pub(super) async fn run(node: Node<Store>, mut next_expiry: watch::Receiver<Option<Expiry>>) {
     let started = Instant::now();
     let mut ticked_term = 0;
-    // Both waits succeed on the last state of a stopped node, so the loop also checks that the channel is open.
+    // Both waits succeed on the last state of a stopped node, so the loop also checks that the channel is
+    // open.
     while next_expiry.wait_for(Option::is_some).await.is_ok() && next_expiry.has_changed().is_ok() {
         let Ok(status) = node.wait(|status| status.role == RoleKind::Leader).await else { return };
         let Some(expiry) = *next_expiry.borrow_and_update() else { continue };
@@ -41,8 +43,8 @@ pub(super) async fn run(node: Node<Store>, mut next_expiry: watch::Receiver<Opti
 
 /// The time until the next tick, if a lease ends in `remaining` and this member has run for `uptime`.
 ///
-/// A change of leader then loses at most a 64th of the time that was left. Even a cluster that restarts every hour makes
-/// progress, because the pauses start short.
+/// A change of leader then loses at most a 64th of the time that was left. Even a cluster that restarts every
+/// hour makes progress, because the pauses start short.
 fn pause(remaining: Duration, uptime: Duration) -> Duration {
     let usual = (remaining / 64).min(uptime).max(PAUSE_MIN);
     usual.min(remaining)

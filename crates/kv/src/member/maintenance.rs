@@ -28,8 +28,8 @@ impl Maintenance {
 
     /// Drops the history that is older than `age`, while this member leads.
     ///
-    /// Revisions carry no time, so the leader has the store sample them. Each member also keeps samples in memory, which serve a
-    /// cluster that has not committed version 2.
+    /// Revisions carry no time, so the leader has the store sample them. Each member also keeps samples in
+    /// memory, which serve a cluster that has not committed version 2.
     pub(super) async fn expire_history(&self, age: Duration) {
         let started = Instant::now();
         let interval = (age / SAMPLES_PER_AGE).min(SAMPLE_INTERVAL_MAX);
@@ -53,7 +53,8 @@ impl Maintenance {
         }
     }
 
-    /// The revision that was current `age` ago, by the store's samples. After a failure, the next sample makes up for this one.
+    /// The revision that was current `age` ago, by the store's samples. After a failure, the next sample
+    /// makes up for this one.
     async fn sample_revision(&self, age: Duration) -> Option<Revision> {
         if self.node.status().application_version < VERSION_2 {
             return None;
@@ -66,7 +67,8 @@ impl Maintenance {
 
     /// Commits version 2 when the store is full, because jobs then need it.
     pub(super) async fn admit_jobs_when_full(&self, mut refusals: watch::Receiver<()>) {
-        // The log that a start applies again can have refusals from before an upgrade, which must not rule out its rollback.
+        // The log that a start applies again can have refusals from before an upgrade, which must not rule
+        // out its rollback.
         if self.node.wait(|status| status.availability == Availability::Ready).await.is_err() {
             return;
         }
@@ -108,8 +110,8 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Commits an application version. Call it only when a command needs that version, so that other clusters can still go back to
-    /// the release before it.
+    /// Commits an application version. Call it only when a command needs that version, so that other clusters
+    /// can still go back to the release before it.
     async fn commit_version(&self, version: u32) -> io::Result<()> {
         if self.may_commit_version && self.node.status().application_version < version {
             self.node.commit_version(version).await.map_err(io::Error::other)?;
@@ -128,7 +130,8 @@ impl Maintenance {
         else {
             return Ok(());
         };
-        // The next commit starts the rewrite, so propose an empty command. Its error need not matter: a long rewrite outlasts it.
+        // The next commit starts the rewrite, so propose an empty command. Its error need not matter: a long
+        // rewrite outlasts it.
         let proposed = self.node.propose(StoreCommand(Command::Tick)).await;
         match started.try_recv() {
             Ok(result) => result.await.map_err(|_| io::Error::other("the member's store has failed"))?,
@@ -159,7 +162,8 @@ impl Maintenance {
 
 /// Moves the revision past those that a restore has lost.
 ///
-/// It runs before the first call at each start of a restored member that is still alone, so a crash cannot skip it.
+/// It runs before the first call at each start of a restored member that is still alone, so a crash cannot
+/// skip it.
 pub(super) async fn advance_revision(node: &Node<Store>) -> Result<(), StartError> {
     let Some(recovery) = node.recovery_id().await else { return Ok(()) };
     // Replaying a long log takes time, so only a stall ends the attempts.

@@ -1,4 +1,5 @@
-//! Remembers when revisions were current, on the replicated clock, so that the history's age outlasts restarts.
+//! Remembers when revisions were current, on the replicated clock, so that the history's age outlasts
+//! restarts.
 
 use std::io;
 use std::time::Duration;

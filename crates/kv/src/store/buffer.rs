@@ -9,7 +9,8 @@ use bytes::Bytes;
 use super::row_key::RowKey;
 use super::rows::HISTORY;
 
-/// The history gains rows only at its end and loses them only at its start, so it is a queue, which needs no search for either.
+/// The history gains rows only at its end and loses them only at its start, so it is a queue, which needs no
+/// search for either.
 #[derive(Clone, Default)]
 pub(super) struct Buffer {
     /// The rows of the other tables. `None` hides a row of the database.

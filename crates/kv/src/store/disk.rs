@@ -60,7 +60,8 @@ pub(super) struct Disk {
     files: Arc<Files>,
 }
 
-/// A pass over all rows after the scrub has found a bad page. The page may be free, and reading the rows tells whether it is in use.
+/// A pass over all rows after the scrub has found a bad page. The page may be free, and reading the rows
+/// tells whether it is in use.
 #[derive(Clone, Default)]
 struct Recheck {
     next_row: Cursor,
@@ -319,8 +320,9 @@ impl View for Unopened {
 const WRITES_MAX: usize = 2;
 const UNOPENED: &str = "the file does not open";
 const FOREIGN: &str = "the file belongs to another program, or to a newer release of quorate-kv";
-/// Several threads fill the cache, and an allocator keeps what each has freed for that thread. With glibc, the cache
-/// was measured to hold about three times its size. The operating system caches the same pages, so a miss costs microseconds.
+/// Several threads fill the cache, and an allocator keeps what each has freed for that thread. With glibc,
+/// the cache was measured to hold about three times its size. The operating system caches the same pages, so
+/// a miss costs microseconds.
 const CACHE_SHARE: usize = 8;
 /// The cache for reading a file once, in order.
 const SCAN_CACHE_BYTES: usize = 4 << 20;

@@ -33,7 +33,8 @@ impl State {
         result
     }
 
-    /// The bound is on these keys and not on the store's excess, because an operator can set the limit far below the store's size.
+    /// The bound is on these keys and not on the store's excess, because an operator can set the limit far
+    /// below the store's size.
     fn has_room_for_own_keys(&self) -> io::Result<bool> {
         let keys = Keys::prefix(OWN_PREFIX);
         let mut records = self.tombstones.records(&self.tables, &keys, self.usage.revision)?;

@@ -1,5 +1,5 @@
-//! The rows of the history. A row holds only the record that its change replaced. The record that it wrote is in the row
-//! of the key's next change, or is still current.
+//! The rows of the history. A row holds only the record that its change replaced. The record that it wrote is
+//! in the row of the key's next change, or is still current.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,7 +13,8 @@ use crate::types::wire::{self, Reader, SliceReader, Wire, wire_struct};
 use crate::{Keys, Revision};
 
 pub(super) struct HistoryRecord {
-    /// The row's length in a snapshot, where it has both records. Replicas of all releases count that against the limit.
+    /// The row's length in a snapshot, where it has both records. Replicas of all releases count that against
+    /// the limit.
     pub(super) full_bytes: u64,
     /// The length of the value that was put, or `None` for a deletion.
     pub(super) put_bytes: Option<u64>,
@@ -75,11 +76,11 @@ pub(super) fn replaced(view: &dyn View, revision: Revision, key: &[u8]) -> io::R
     Ok(rows::decode::<HistoryRecord>(row)?.previous.unwrap_or_default())
 }
 
-/// The history's rows for `keys` from the revision `from` on, in order, without a scan of the history. Returns `None` if that
-/// would take more than `lookups`.
+/// The history's rows for `keys` from the revision `from` on, in order, without a scan of the history.
+/// Returns `None` if that would take more than `lookups`.
 ///
-/// A key's record names its last change, and each change names the one before. A deleted key keeps its row for as long as
-/// the history has the deletion, so no change is missed.
+/// A key's record names its last change, and each change names the one before. A deleted key keeps its row
+/// for as long as the history has the deletion, so no change is missed.
 pub(super) fn rows_of(
     view: &dyn View,
     keys: &Keys,
@@ -114,12 +115,13 @@ pub(super) fn rows_of(
 
 /// The records that these changes wrote. They must be in order, and omit no change of their keys in between.
 ///
-/// A busy key's next change is near, and a quiet key has few changes. So it searches in turns forwards through the history
-/// and backwards from the current records.
+/// A busy key's next change is near, and a quiet key has few changes. So it searches in turns forwards
+/// through the history and backwards from the current records.
 pub(super) fn written(view: &dyn View, changes: &[HistoryRow]) -> io::Result<Vec<Record>> {
     let Some(last) = changes.last() else { return Ok(Vec::new()) };
     let mut records = vec![Record::default(); changes.len()];
-    // For each key, the position of its last change. The record of an earlier change is in the row of the key's next change.
+    // For each key, the position of its last change. The record of an earlier change is in the row of the
+    // key's next change.
     let mut unresolved = BTreeMap::new();
     for (at, change) in changes.iter().enumerate() {
         if let Some(earlier) = unresolved.insert(&change.key[..], at) {

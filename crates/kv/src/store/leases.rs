@@ -30,7 +30,8 @@ impl State {
             return Err(Refusal::InvalidTtl(ttl));
         }
         Size::Leases.check(self.usage.leases + 1)?;
-        // A restore from a backup takes the counter back. The wall clock carries it past the forgotten leases.
+        // A restore from a backup takes the counter back. The wall clock carries it past the forgotten
+        // leases.
         let id = unix_micros(context).max(self.last_lease + 1);
         let deadline = self.now + ttl;
         self.atomically(|state| {

@@ -2,17 +2,17 @@
 
 /// The size of the buffer for a store with `data_bytes` of keys and values.
 ///
-/// Each flush rewrites most leaves of the tree of keys, so a large store writes less in all with a large buffer. A small store
-/// saves the memory.
+/// Each flush rewrites most leaves of the tree of keys, so a large store writes less in all with a large
+/// buffer. A small store saves the memory.
 pub(super) fn buffer_size(data_bytes: u64) -> usize {
     (data_bytes / 4).clamp(BUFFER_BYTES_MIN as u64, BUFFER_BYTES_MAX as u64) as usize
 }
 
 /// How much a buffer of `size` may hold once the flush in progress has written `written` bytes.
 ///
-/// The length of a flush is not known in advance, and a fixed limit would stop the commands, and the reads behind them, for the
-/// rest of it. So the limit starts at half the size and keeps rising with the disk's progress, ever more slowly. It adds a
-/// quarter of the size after one, three and seven sizes, and so on.
+/// The length of a flush is not known in advance, and a fixed limit would stop the commands, and the reads
+/// behind them, for the rest of it. So the limit starts at half the size and keeps rising with the disk's
+/// progress, ever more slowly. It adds a quarter of the size after one, three and seven sizes, and so on.
 pub(super) fn admitted_bytes(size: usize, written: u64) -> usize {
     let doublings = (1.0 + written as f64 / size as f64).log2();
     (size as f64 * (0.5 + 0.25 * doublings)) as usize

@@ -37,8 +37,8 @@ impl Range {
         .filter(|(_, it)| it.exists())
     }
 
-    /// A range without history. Its revision is at least that of each range that its keys have been in, so a key's
-    /// revisions only grow.
+    /// A range without history. Its revision is at least that of each range that its keys have been in, so a
+    /// key's revisions only grow.
     fn of(records: impl IntoIterator<Item = (Bytes, Record)>, revision: u64) -> Self {
         let mut state = State::new(Tables::default());
         let usage = &mut state.usage;

@@ -144,8 +144,8 @@ impl State {
 
     /// The history's rows from a revision and a key on. They may include those of other keys than `keys`.
     ///
-    /// A watch of a few quiet keys finds its rows from those keys. It gives up once that costs as much as the scan. Later pages
-    /// do not try again.
+    /// A watch of a few quiet keys finds its rows from those keys. It gives up once that costs as much as the
+    /// scan. Later pages do not try again.
     fn history_rows(&self, keys: &Keys, from: Revision, key: &[u8]) -> Result<Rows<'_>, Refusal> {
         let revisions = self.usage.revision.saturating_sub(from);
         let lookups = (revisions / history::ROWS_PER_LOOKUP as u64).min(LOOKUPS_MAX) as usize;
@@ -157,7 +157,8 @@ impl State {
         Ok(self.tables.range(&numbered_row(HISTORY, from, key), &[HISTORY + 1])?)
     }
 
-    /// One page of the entries that `keys` had at `revision` and that have been replaced since, for a scan's overlay.
+    /// One page of the entries that `keys` had at `revision` and that have been replaced since, for a scan's
+    /// overlay.
     fn originals(
         &self,
         keys: &Keys,

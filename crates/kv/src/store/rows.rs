@@ -14,8 +14,8 @@ use crate::{Change, Entry, Keys, LeaseId, Revision, Usage};
 
 /// A lease and a key, to nothing.
 pub(super) const ATTACHED: u8 = b'a';
-/// An empty row, which application version 2 adds. A file that has it keeps its values in a value log. It precedes the keys, so
-/// that a restore knows the format before it stores them.
+/// An empty row, which application version 2 adds. A file that has it keeps its values in a value log. It
+/// precedes the keys, so that a restore knows the format before it stores them.
 pub(super) const VALUE_LOG: &[u8] = b"f";
 /// A revision and a key, to a [`HistoryRecord`](super::history::HistoryRecord).
 pub(super) const HISTORY: u8 = b'h';
@@ -67,7 +67,8 @@ impl Record {
     }
 }
 
-/// A [`Record`] without its value. Decoding it needs no share of the row's buffer, and the first share allocates.
+/// A [`Record`] without its value. Decoding it needs no share of the row's buffer, and the first share
+/// allocates.
 #[derive(Default)]
 pub(super) struct RecordHead {
     pub(super) create_revision: Revision,

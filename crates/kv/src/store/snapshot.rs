@@ -1,4 +1,5 @@
-//! The stream of rows in snapshots and backups. All releases share it, so a row of its history has both records.
+//! The stream of rows in snapshots and backups. All releases share it, so a row of its history has both
+//! records.
 
 use std::io::{self, Read, Write};
 
@@ -50,7 +51,8 @@ impl Compaction {
     }
 }
 
-/// Writes all rows, and the end mark only if they match `digest`. It holds about `batch_bytes` of the history at a time.
+/// Writes all rows, and the end mark only if they match `digest`. It holds about `batch_bytes` of the history
+/// at a time.
 pub(super) fn write(
     view: &dyn View,
     digest: u64,

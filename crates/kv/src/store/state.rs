@@ -108,7 +108,8 @@ impl State {
         let mut result = work(self);
         let bytes = self.usage.bytes;
         let max = self.usage.limits.bytes_max;
-        // A store that is over its limit still takes the writes that do not grow it, so that keys can be deleted.
+        // A store that is over its limit still takes the writes that do not grow it, so that keys can be
+        // deleted.
         if result.is_ok() && bytes > max && bytes > before.bytes && !self.is_exempt {
             result = Err(Refusal::Full { bytes, max });
         }
@@ -254,8 +255,8 @@ impl State {
         Ok(())
     }
 
-    /// Drops the oldest revisions once the history exceeds its limit. It drops a little more, so that most writes drop
-    /// none, but not much more than `added`, so that lowering the limit stalls nothing.
+    /// Drops the oldest revisions once the history exceeds its limit. It drops a little more, so that most
+    /// writes drop none, but not much more than `added`, so that lowering the limit stalls nothing.
     fn compact(&mut self, added: u64) -> io::Result<()> {
         let Usage { revision, history_bytes, limits, .. } = self.usage;
         let max = limits.history_bytes_max;
@@ -278,8 +279,8 @@ impl State {
         Ok(())
     }
 
-    /// Sets the revision to the wall clock in microseconds, which grows faster than a store can write. So it also passes the
-    /// revisions that followed an earlier restore of the same backup.
+    /// Sets the revision to the wall clock in microseconds, which grows faster than a store can write. So it
+    /// also passes the revisions that followed an earlier restore of the same backup.
     pub(super) fn advance_revision(
         &mut self,
         recovery: u64,
@@ -298,7 +299,8 @@ impl State {
         Ok(())
     }
 
-    /// Drops whole revisions that precede `before`, until it has freed `wanted` bytes. Returns how many it has freed.
+    /// Drops whole revisions that precede `before`, until it has freed `wanted` bytes. Returns how many it
+    /// has freed.
     fn drop_history(&mut self, before: Revision, wanted: u64) -> io::Result<u64> {
         let Usage { oldest_revision, history_bytes, .. } = self.usage;
         let start = numbered_row(HISTORY, oldest_revision, &[]);

@@ -23,8 +23,8 @@ pub(super) trait Database: Send + Sync {
     /// The rows as of the last write.
     fn view(&self) -> &Arc<dyn View>;
     fn checkpoint(&self) -> io::Result<Option<Checkpoint>>;
-    /// Starts to store the changes with their digest and checkpoint, atomically and after the earlier writes. The view has
-    /// them at once.
+    /// Starts to store the changes with their digest and checkpoint, atomically and after the earlier writes.
+    /// The view has them at once.
     fn start_write(&mut self, changes: Buffer, digest: u64, checkpoint: &Checkpoint) -> io::Result<Flush>;
     /// Whether a write had not finished at the last [`poll`](Self::poll).
     fn is_writing(&self) -> bool;
@@ -36,7 +36,8 @@ pub(super) trait Database: Send + Sync {
     fn poll(&mut self, wait: Duration) -> io::Result<()>;
     /// Replaces all rows, together with the next write. Returns their digest.
     fn replace(&mut self, rows: Rows<'_>) -> io::Result<u64>;
-    /// Copies the rows of the last write, which must have finished, to a new file. After the inner error the old file stays in use.
+    /// Copies the rows of the last write, which must have finished, to a new file. After the inner error the
+    /// old file stays in use.
     fn rewrite(&mut self) -> io::Result<io::Result<()>>;
     fn diverged_backup_path(&self, index: u64) -> io::Result<std::path::PathBuf>;
     /// Rereads about `bytes` of what a cache may hide from the view. Returns true at the end of a pass.
@@ -67,7 +68,8 @@ pub(super) struct Tables {
     buffer: Buffer,
     /// The bytes that were set since the buffer was last written.
     buffered: usize,
-    /// Whether the buffer fills faster than an earlier one is being written. The next commit waits for the disk.
+    /// Whether the buffer fills faster than an earlier one is being written. The next commit waits for the
+    /// disk.
     pub(super) must_wait: bool,
     pub(super) database: Option<Box<dyn Database>>,
     /// The current command's changes to the buffer, oldest first.
@@ -94,7 +96,8 @@ struct Scrub {
     next: Vec<u8>,
     /// The digest of the rows before `next`.
     digest: u64,
-    /// The bytes that were inserted ahead in the same table. The next step reads as many more, or it might never catch up.
+    /// The bytes that were inserted ahead in the same table. The next step reads as many more, or it might
+    /// never catch up.
     inserted: usize,
 }
 
@@ -126,7 +129,8 @@ impl Tables {
         self.digest
     }
 
-    /// While reads wait for the disk, loads some rows into the caches on several threads. The later reads meet any error again.
+    /// While reads wait for the disk, loads some rows into the caches on several threads. The later reads
+    /// meet any error again.
     pub(super) fn prefetch(&self, rows: impl FnOnce() -> Vec<RowKey>) {
         let threads = self.read_threads();
         if threads > 1 {
@@ -180,7 +184,8 @@ impl Tables {
         self.record(key, old, new, replaced);
     }
 
-    /// Accounts for a change of the buffer, from the row's old hash, and the hash and length of its new value.
+    /// Accounts for a change of the buffer, from the row's old hash, and the hash and length of its new
+    /// value.
     fn record(
         &mut self,
         key: RowKey,
@@ -203,8 +208,8 @@ impl Tables {
         self.appended.push((key, value));
     }
 
-    /// Calls `visit` with the history's rows in `start..end`, until it returns false. Unlike [`range`](View::range) it clones no
-    /// buffered value, whose first clone allocates.
+    /// Calls `visit` with the history's rows in `start..end`, until it returns false. Unlike
+    /// [`range`](View::range) it clones no buffered value, whose first clone allocates.
     pub(super) fn visit_history(
         &self,
         start: &[u8],
@@ -271,9 +276,11 @@ impl Tables {
         }
     }
 
-    /// Raft's log can replay what is only in the buffer, so a commit writes the buffer only once that is full.
+    /// Raft's log can replay what is only in the buffer, so a commit writes the buffer only once that is
+    /// full.
     ///
-    /// While the disk is slower than the commands, each commit waits for a small part of the write in progress.
+    /// While the disk is slower than the commands, each commit waits for a small part of the write in
+    /// progress.
     pub(super) fn commit(&mut self, checkpoint: &Checkpoint, data_bytes: u64) -> io::Result<()> {
         let Some(database) = &mut self.database else { return Ok(()) };
         database.poll(Duration::ZERO)?;
@@ -308,7 +315,8 @@ impl Tables {
         self.database.as_mut().map_or(Ok(()), |database| database.finish_writes())
     }
 
-    /// Recomputes the digest over about `bytes` more, then lets the database scrub. Returns true at the end of both.
+    /// Recomputes the digest over about `bytes` more, then lets the database scrub. Returns true at the end
+    /// of both.
     pub(super) fn scrub(&mut self, bytes: usize) -> io::Result<bool> {
         if self.scrub.next == END {
             let is_done = self.database.as_mut().map_or(Ok(true), |database| database.scrub(bytes))?;

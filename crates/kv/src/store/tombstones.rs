@@ -1,9 +1,9 @@
 //! Lets a scan jump over deleted keys.
 //!
-//! A deleted key keeps its row, a tombstone, until the deletion leaves the history. A lock or a queue leaves thousands of them side by
-//! side. So each member keeps an index of the spans of rows that hold no live key. Deletions add to the index, and so do scans, which
-//! rebuild it after a restart. The index is not replicated, and changes no answer. It holds two keys for each span, outside the
-//! cache's budget.
+//! A deleted key keeps its row, a tombstone, until the deletion leaves the history. A lock or a queue leaves
+//! thousands of them side by side. So each member keeps an index of the spans of rows that hold no live key.
+//! Deletions add to the index, and so do scans, which rebuild it after a restart. The index is not
+//! replicated, and changes no answer. It holds two keys for each span, outside the cache's budget.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,7 +20,8 @@ use crate::{Keys, Revision};
 pub(super) struct Span {
     pub(super) start: RowKey,
     pub(super) end: RowKey,
-    /// No key of the span was deleted after this revision. A read of an earlier revision cannot skip the span.
+    /// No key of the span was deleted after this revision. A read of an earlier revision cannot skip the
+    /// span.
     pub(super) newest: Revision,
 }
 

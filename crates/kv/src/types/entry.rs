@@ -10,7 +10,8 @@ use serde::de::DeserializeOwned;
 use crate::types::wire::{Reader, Wire, wire_struct};
 use crate::{Error, LeaseId};
 
-/// The store's logical clock. An empty store has revision 1, and each transaction that changes a key adds one.
+/// The store's logical clock. An empty store has revision 1, and each transaction that changes a key adds
+/// one.
 pub type Revision = u64;
 
 /// A key with its value. Its bytes may keep a larger buffer alive, so copy those that you keep for long.
@@ -35,8 +36,9 @@ pub struct Entry {
 wire_struct!(Entry { key, value, create_revision, mod_revision, version, lease });
 
 impl Entry {
-    /// Decodes a value from [`Kv::put_typed`](crate::Kv::put_typed) or [`encode`]. It ignores the stored fields that `T` lacks, so it reads
-    /// a value to which a newer release has added a field. It warns once of such a field with data, except inside `flatten`, `tag` and `untagged`.
+    /// Decodes a value from [`Kv::put_typed`](crate::Kv::put_typed) or [`encode`]. It ignores the stored
+    /// fields that `T` lacks, so it reads a value to which a newer release has added a field. It warns once
+    /// of such a field with data, except inside `flatten`, `tag` and `untagged`.
     ///
     /// # Errors
     ///
@@ -56,7 +58,8 @@ impl Entry {
     ///
     /// # Errors
     ///
-    /// [`Error::Codec`] if it is not such a value, does not fit the type, or has a field that the schema does not let go.
+    /// [`Error::Codec`] if it is not such a value, does not fit the type, or has a field that the schema does
+    /// not let go.
     pub fn decode_checked<T: Serialize + DeserializeOwned>(&self, schema: Schema) -> Result<T, Error> {
         self.decode_noting(&mut Dropped::new(schema))
     }
@@ -97,12 +100,13 @@ pub struct Change {
     pub revision: Revision,
     /// The new entry, or `None` if the key was deleted or its lease ended.
     pub entry: Option<Entry>,
-    /// The entry that it replaced, if the key had one and the watch [asks for it](crate::Watch::with_previous).
+    /// The entry that it replaced, if the key had one and the watch
+    /// [asks for it](crate::Watch::with_previous).
     pub previous: Option<Entry>,
 }
 
-/// Encodes a typed value, for a [transaction](crate::Txn) or a lease. It keeps the names of fields and variants, so the
-/// type may gain both later.
+/// Encodes a typed value, for a [transaction](crate::Txn) or a lease. It keeps the names of fields and
+/// variants, so the type may gain both later.
 ///
 /// # Errors
 ///

@@ -16,7 +16,8 @@ pub struct LeaseInfo {
     pub id: LeaseId,
     /// The time to live that each renewal starts again.
     pub ttl: Duration,
-    /// The time that was left at the store's latest write. [`Kv::time_to_live`](crate::Kv::time_to_live) is exact.
+    /// The time that was left at the store's latest write. [`Kv::time_to_live`](crate::Kv::time_to_live) is
+    /// exact.
     pub remaining: Duration,
     /// The lease's first keys, in order: at most [`KEYS_MAX`](Self::KEYS_MAX).
     pub keys: Vec<Bytes>,

@@ -1,4 +1,5 @@
-//! Commands, queries, their replies and the change feed's events. The log stores commands, and sessions store replies.
+//! Commands, queries, their replies and the change feed's events. The log stores commands, and sessions store
+//! replies.
 
 #[cfg(test)]
 mod frozen;
@@ -83,7 +84,8 @@ pub(crate) enum Query {
         keys: Keys,
         from: (Revision, Bytes),
     },
-    /// `Replacements`, with only the changes that replaced what a key had at `revision`, and without their new entries.
+    /// `Replacements`, with only the changes that replaced what a key had at `revision`, and without their
+    /// new entries.
     Originals {
         keys: Keys,
         from: (Revision, Bytes),
@@ -203,7 +205,8 @@ wire_enum!(Reply {
 #[expect(clippy::large_enum_variant, reason = "nearly all events are changes")]
 pub(crate) enum Event {
     Change(Change),
-    /// Tells the watches of quiet keys that they are current, so that they do not need old history after a gap.
+    /// Tells the watches of quiet keys that they are current, so that they do not need old history after a
+    /// gap.
     Progress(Revision),
 }
 
@@ -268,7 +271,8 @@ opaque! {
     StoreEvent(Event),
 }
 
-/// The encoding of a transaction that puts one key without a lease, made without copying the key and the value twice.
+/// The encoding of a transaction that puts one key without a lease, made without copying the key and the
+/// value twice.
 pub(crate) fn encode_put(key: &[u8], value: &[u8]) -> Bytes {
     let write = |out: &mut Vec<u8>| {
         // `Command::Txn`, no condition, one operation, and `Kind::Put`.
@@ -291,7 +295,8 @@ pub(crate) fn unexpected(reply: &Reply) -> Error {
     ClientError::Indeterminate(cause).into()
 }
 
-/// The replies to this many puts fit the 512 bytes that a session never drops. Replicas replay their logs with it, so it cannot change.
+/// The replies to this many puts fit the 512 bytes that a session never drops. Replicas replay their logs
+/// with it, so it cannot change.
 pub(crate) const BATCH_CALLS_MAX: usize = 32;
 /// Of the requests. The replies to gets end soon after twice as many.
 pub(crate) const BATCH_BYTES_MAX: usize = 16 << 10;

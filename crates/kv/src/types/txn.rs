@@ -126,7 +126,8 @@ impl Txn {
     }
 }
 
-/// A test of one key, in a [`Txn`]. An absent key has version, revisions and lease 0, and fails each test of its value.
+/// A test of one key, in a [`Txn`]. An absent key has version, revisions and lease 0, and fails each test of
+/// its value.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Condition {
     pub(crate) key: Bytes,
@@ -209,8 +210,8 @@ impl Condition {
 
     /// Tests the key's entry.
     ///
-    /// A lease that came from a backup may have ended in the lost writes, so its holder's guards must fail. For a key on such a lease, the
-    /// lease and the creation revision therefore equal no value.
+    /// A lease that came from a backup may have ended in the lost writes, so its holder's guards must fail.
+    /// For a key on such a lease, the lease and the creation revision therefore equal no value.
     pub(crate) fn holds(&self, entry: Option<&Entry>, has_restored_lease: bool) -> bool {
         let number = |field: fn(&Entry) -> u64| entry.map_or(0, field);
         let order = match (&self.target, entry) {

@@ -12,11 +12,11 @@ use crate::types::wire::{Reader, Wire, wire_struct};
 )]
 #[non_exhaustive]
 pub struct Limits {
-    /// The most bytes of current keys and values, plus 128 for each key and lease. At the limit, only writes that do not
-    /// grow the store succeed. Default 2 GiB.
+    /// The most bytes of current keys and values, plus 128 for each key and lease. At the limit, only writes
+    /// that do not grow the store succeed. Default 2 GiB.
     pub bytes_max: u64,
-    /// The most bytes of history, for watches and scans of earlier revisions. A change counts its key, its old and its
-    /// new value, and about 128 more. The oldest revisions are dropped first. Default 64 MiB.
+    /// The most bytes of history, for watches and scans of earlier revisions. A change counts its key, its
+    /// old and its new value, and about 128 more. The oldest revisions are dropped first. Default 64 MiB.
     /// [`Store::with_history_age`](crate::Store::with_history_age) also drops them by age.
     pub history_bytes_max: u64,
 }

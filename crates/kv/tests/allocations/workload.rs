@@ -1,7 +1,7 @@
 //! Three durable members and a remote client, on loopback TCP. The `counts` benchmark runs the same work.
 //!
-//! Their tasks share one thread, and the client sends its calls in waves, so a wave is one batch or two. The counts include the threads
-//! that write and apply.
+//! Their tasks share one thread, and the client sends its calls in waves, so a wave is one batch or two. The
+//! counts include the threads that write and apply.
 
 use std::alloc::System;
 use std::sync::Arc;
@@ -37,7 +37,8 @@ pub(crate) struct Size {
     pub(crate) is_batching: bool,
 }
 
-/// What the client and the members together ask of the allocator for one call. A reallocation counts as an allocation.
+/// What the client and the members together ask of the allocator for one call. A reallocation counts as an
+/// allocation.
 #[derive(Debug)]
 pub(crate) struct Allocated {
     pub(crate) count: f64,
@@ -51,7 +52,8 @@ enum Caller {
     Write(Client<Sum>),
 }
 
-/// Makes `calls` calls on `keys` keys, after a warm-up that fills the store and its history. `toggle` runs before and after them.
+/// Makes `calls` calls on `keys` keys, after a warm-up that fills the store and its history. `toggle` runs
+/// before and after them.
 pub(crate) async fn count(work: Work, size: Size, toggle: impl AsyncFn(bool)) -> Allocated {
     let Size { keys, history_bytes, calls, is_batching } = size;
     let (directory, mut endpoints) = (TempDir::new().expect("a temporary directory"), Vec::new());

@@ -33,7 +33,8 @@ impl Broadcasts {
         }
     }
 
-    /// Returns the updates for one packet, and retires those that have now been sent `transmissions_max` times.
+    /// Returns the updates for one packet, and retires those that have now been sent `transmissions_max`
+    /// times.
     pub(super) fn take(&mut self, transmissions_max: u32) -> Vec<Update> {
         let mut taken = Vec::new();
         let mut len = 0;

@@ -43,7 +43,8 @@ pub enum Input {
     Join(Arc<str>),
     /// Declares that another node has left. One that is running refutes it.
     Remove(NodeId),
-    /// Tells members what this node knows about a node until one acknowledges it. It ends with [`Output::Confirmed`].
+    /// Tells members what this node knows about a node until one acknowledges it. It ends with
+    /// [`Output::Confirmed`].
     Confirm {
         /// Any number, to match the output.
         id: u64,

@@ -76,7 +76,8 @@ impl Local {
         }
     }
 
-    /// Notes the process that held the node ID when this one joined, so that it keeps the ID if it is still running.
+    /// Notes the process that held the node ID when this one joined, so that it keeps the ID if it is still
+    /// running.
     pub(super) fn note_predecessor(&mut self, version: Version) {
         if version.process != self.version.process {
             self.superseded.retain(|(process, _)| *process != version.process);

@@ -83,7 +83,8 @@ impl Schedule {
         let dead: Vec<_> = table.entries().filter(|entry| entry.state == State::Dead).collect();
         targets.extend(dead.get(rng.index(dead.len().max(peers))).copied().map(target));
 
-        // A seed that is not a member may be in a separate cluster. So may one whose name now leads elsewhere.
+        // A seed that is not a member may be in a separate cluster. So may one whose name now leads
+        // elsewhere.
         let is_member =
             |node: Option<NodeId>| node.and_then(|node| table.entry(node)).is_some_and(Entry::is_live);
         let seeds = self.seeds.iter().filter(|(_, node)| !is_member(**node) || rng.index(peers + 1) == 0);

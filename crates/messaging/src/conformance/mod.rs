@@ -44,11 +44,13 @@ impl Suite {
         Self::prepare_revision(broker, 1).await
     }
 
-    /// Creates one topic for each check, on a broker that has none yet. A cluster may lose a server after this.
+    /// Creates one topic for each check, on a broker that has none yet. A cluster may lose a server after
+    /// this.
     ///
-    /// A revision gains no checks in later releases. Revision 2 adds those of the optional methods, of restarts, and of
-    /// messages that stay unacknowledged for long. Revision 3 adds that a delayed message does not fill a topic.
-    /// Revision 4 adds that messages which wait an hour for a retry do not count towards `pending_max`.
+    /// A revision gains no checks in later releases. Revision 2 adds those of the optional methods, of
+    /// restarts, and of messages that stay unacknowledged for long. Revision 3 adds that a delayed message
+    /// does not fill a topic. Revision 4 adds that messages which wait an hour for a retry do not count
+    /// towards `pending_max`.
     ///
     /// # Errors
     /// [`Error::Invalid`] unless `revision` is 1 to 4, or those of [`Broker::create_topic`].
@@ -60,8 +62,8 @@ impl Suite {
         Ok(Self { broker, revision })
     }
 
-    /// Runs the checks concurrently, and returns the name and message of each that fails. They wait for about 15
-    /// seconds of Tokio time, which may be paused if the broker does no network I/O.
+    /// Runs the checks concurrently, and returns the name and message of each that fails. They wait for about
+    /// 15 seconds of Tokio time, which may be paused if the broker does no network I/O.
     pub async fn run(self) -> Vec<String> {
         let results = checks(self.revision).map(|Check { name, config, run }| {
             let task = tokio::spawn(timeout(

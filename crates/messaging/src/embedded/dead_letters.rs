@@ -10,10 +10,12 @@ use super::store::{Reader, Store};
 use crate::DeadLetter;
 use crate::error::{Error, Result};
 
-/// A group's dead-letter queue. No stored letter's ID exceeds the index of its record, so no such ID is used twice.
+/// A group's dead-letter queue. No stored letter's ID exceeds the index of its record, so no such ID is used
+/// twice.
 pub(super) struct DeadLetters {
     stored: Sparse,
-    /// Letters that wait for room in the store. Their IDs are the highest, and their messages stay in the topic.
+    /// Letters that wait for room in the store. Their IDs are the highest, and their messages stay in the
+    /// topic.
     deferred: BTreeMap<u64, Deferred>,
     /// The sequence numbers of those messages.
     pinned: BTreeSet<u64>,

@@ -10,8 +10,8 @@ use crate::error::Result;
 
 /// The IDs that a topic has stored recently.
 ///
-/// An ID that returns after it was forgotten early must not displace another. A run of repeats that is one longer than
-/// the limit would then forget each ID just before its turn. Such IDs have a list of their own.
+/// An ID that returns after it was forgotten early must not displace another. A run of repeats that is one
+/// longer than the limit would then forget each ID just before its turn. Such IDs have a list of their own.
 pub(super) struct Dedup {
     stream: u64,
     sequences: BTreeMap<Arc<str>, u64>,
@@ -97,8 +97,8 @@ impl Dedup {
     }
 }
 
-/// Two generations of a Bloom filter, with at least the last `4 * dedup_ids_max` IDs that were forgotten early. A false
-/// positive only puts an ID in the other list.
+/// Two generations of a Bloom filter, with at least the last `4 * dedup_ids_max` IDs that were forgotten
+/// early. A false positive only puts an ID in the other list.
 #[derive(Default)]
 struct Filter {
     generations: [Vec<u64>; 2],

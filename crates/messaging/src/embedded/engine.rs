@@ -82,7 +82,8 @@ impl Engine {
         }
     }
 
-    /// Sends the replies of the last step. It does no I/O, and waking the callers costs less on the runtime's threads.
+    /// Sends the replies of the last step. It does no I/O, and waking the callers costs less on the runtime's
+    /// threads.
     pub(super) fn answer(&mut self) {
         for (replies, committed) in std::mem::take(&mut self.committed) {
             replies.into_iter().for_each(|reply| reply(self, &committed));

@@ -14,8 +14,8 @@ use crate::subject::matches;
 
 /// The state of stream 0 is the marker of its format, then the next free stream number.
 pub(super) const MARKERS: [&[u8]; 2] = [b"quorate-messaging 1\n", b"quorate-messaging 2\n"];
-/// Format 2: added to a topic's stream number, the stream of its relocated messages. Each record is a sequence number
-/// and the message's original record.
+/// Format 2: added to a topic's stream number, the stream of its relocated messages. Each record is a
+/// sequence number and the message's original record.
 pub(super) const RELOCATED: u64 = 1 << 63;
 /// Format 2: the name of a queue's deleted group, whose progress the next group takes over.
 pub(super) const VACANT: &str = "";
@@ -126,7 +126,8 @@ pub(super) fn split_marker(state: &[u8]) -> Option<(&'static [u8], &[u8])> {
     MARKERS.into_iter().find_map(|marker| Some((marker, state.strip_prefix(marker)?)))
 }
 
-/// Call it before staging anything that format 1 lacks. Until then, a release that knows only format 1 can open the log.
+/// Call it before staging anything that format 1 lacks. Until then, a release that knows only format 1 can
+/// open the log.
 pub(super) fn require_format_2(store: &mut dyn Store) -> Result<()> {
     match store.state(0).as_ref().and_then(|state| state.strip_prefix(MARKERS[0])) {
         Some(rest) => store.set_state(0, &[MARKERS[1], rest].concat()),

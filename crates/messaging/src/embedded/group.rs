@@ -54,7 +54,8 @@ impl Receipt {
 }
 
 impl GroupState {
-    /// Loads a new or stored group. The caller then shows it the retained messages and calls `finish_loading`.
+    /// Loads a new or stored group. The caller then shows it the retained messages and calls
+    /// `finish_loading`.
     pub(super) fn load(
         store: &dyn Store,
         stream: u64,
@@ -211,7 +212,8 @@ impl GroupState {
         if self.interrupted { Some(now) } else { self.pending.next_timer(now) }
     }
 
-    /// Stages the changes while there is room. A dead letter comes before the record that calls its message done.
+    /// Stages the changes while there is room. A dead letter comes before the record that calls its message
+    /// done.
     pub(super) fn save(&mut self, store: &mut dyn Store, messages: &Messages, now: u64) -> Result<()> {
         self.dead.flush(store, messages, &mut self.finished)?;
         self.journal.write(store, &mut self.pending, self.cursor, self.dropped, now)?;
@@ -315,7 +317,8 @@ impl GroupState {
         Ok(())
     }
 
-    /// The next message to deliver, with its past attempts: a retry, a delayed message, or else an unread one.
+    /// The next message to deliver, with its past attempts: a retry, a delayed message, or else an unread
+    /// one.
     fn next(
         &mut self,
         store: &dyn Store,
@@ -330,7 +333,8 @@ impl GroupState {
             if let Some((sequence, attempts)) = self.pending.next_ready() {
                 return Ok(Some((sequence, attempts, messages.read(store, sequence)?)));
             }
-            // Each message that is parked for lack of a place among the dead letters costs a write each second.
+            // Each message that is parked for lack of a place among the dead letters costs a write each
+            // second.
             if self.are_dead_letters_full() && self.pending.slots().len() >= pending_max {
                 return Ok(None);
             }

@@ -5,7 +5,8 @@ use super::sparse::{Sparse, weight};
 use super::store::{Reader, Store, read_one};
 use crate::error::Result;
 
-/// A topic's retained messages: a range of its stream, and older ones that were relocated so that the range can advance.
+/// A topic's retained messages: a range of its stream, and older ones that were relocated so that the range
+/// can advance.
 pub(super) struct Messages {
     pub(super) stream: u64,
     /// The start of the range. The store catches up in `trim`.
@@ -71,7 +72,8 @@ impl Messages {
         }
     }
 
-    /// Reads the oldest message or the first of the range, which is cheap to repeat. `None` if the range is empty.
+    /// Reads the oldest message or the first of the range, which is cheap to repeat. `None` if the range is
+    /// empty.
     pub(super) fn peek(&mut self, store: &dyn Store, sequence: u64) -> Result<Option<Bytes>> {
         if sequence >= self.first {
             return (sequence < self.end(store)).then(|| self.head.get(store, sequence)).transpose();

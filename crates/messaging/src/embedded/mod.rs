@@ -41,12 +41,12 @@ use crate::{Broker, DeadLetter, GroupConfig, Message, Published, Stats, TopicCon
 
 /// A [`Broker`] inside this process, in memory or on a write-ahead log. Clones share it.
 ///
-/// A durable broker answers a call after its changes are synced to disk. Concurrent calls share one sync. After an I/O
-/// error, every call fails with [`Error::Storage`] until the broker is closed and opened again.
+/// A durable broker answers a call after its changes are synced to disk. Concurrent calls share one sync.
+/// After an I/O error, every call fails with [`Error::Storage`] until the broker is closed and opened again.
 ///
-/// It runs as a task on the current Tokio runtime, until it is [closed](Self::close) or all its handles are dropped.
-/// As a [`Handle`], it is unhealthy while its disk is full, and an I/O error stops it. An idle broker checks
-/// every 5 s that its files have not been deleted.
+/// It runs as a task on the current Tokio runtime, until it is [closed](Self::close) or all its handles are
+/// dropped. As a [`Handle`], it is unhealthy while its disk is full, and an I/O error stops it. An idle
+/// broker checks every 5 s that its files have not been deleted.
 #[derive(Clone, Debug)]
 pub struct Embedded {
     /// `None` asks the task to close.

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// A message has a slot, and is then in `ready` or `timers`. Or it waits, in `keys` or `delayed`, which takes less
-/// memory.
+/// A message has a slot, and is then in `ready` or `timers`. Or it waits, in `keys` or `delayed`, which takes
+/// less memory.
 #[derive(Default)]
 pub(super) struct Pending {
     slots: BTreeMap<u64, Slot>,

@@ -35,8 +35,8 @@ pub struct SalvageReport {
 #[non_exhaustive]
 #[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Loss {
-    /// A message that a topic retained or that a queue had not finished. Its ID is forgotten, so that it can be
-    /// published again.
+    /// A message that a topic retained or that a queue had not finished. Its ID is forgotten, so that it can
+    /// be published again.
     #[non_exhaustive]
     Message { topic: String, sequence: u64 },
     /// The dead letter with this ID, or else the removal of an older letter, which is then back.
@@ -54,22 +54,23 @@ pub enum Loss {
     /// A group whose name is unknown, with its position and at most this many dead letters.
     #[non_exhaustive]
     Group { dead_letters: u64 },
-    /// Bytes that may have held any change, such as the newest message or dead letter, new settings or a deletion.
+    /// Bytes that may have held any change, such as the newest message or dead letter, new settings or a
+    /// deletion.
     #[non_exhaustive]
     Unidentified { file: String, offset: u64 },
 }
 
 impl Embedded {
-    /// Copies what is intact in a damaged directory to a new one, and reports what is lost. Then [open](Self::open)
-    /// the new directory. The damaged one is not changed.
+    /// Copies what is intact in a damaged directory to a new one, and reports what is lost. Then
+    /// [open](Self::open) the new directory. The damaged one is not changed.
     ///
-    /// Sequence numbers and dead letters' IDs are kept. Where it is in doubt whether a message was acknowledged, it is
-    /// delivered again. A cancelled salvage continues in the background.
+    /// Sequence numbers and dead letters' IDs are kept. Where it is in doubt whether a message was
+    /// acknowledged, it is delivered again. A cancelled salvage continues in the background.
     ///
     /// # Errors
-    /// [`Error::NotFound`] if `damaged` is no directory, [`Error::Invalid`] if `new` holds data, [`Error::DiskFull`],
-    /// or [`Error::Storage`] if `damaged` is in use, unreadable or no message log. Delete an incomplete `new` directory
-    /// before the next try.
+    /// [`Error::NotFound`] if `damaged` is no directory, [`Error::Invalid`] if `new` holds data,
+    /// [`Error::DiskFull`], or [`Error::Storage`] if `damaged` is in use, unreadable or no message log.
+    /// Delete an incomplete `new` directory before the next try.
     #[doc(alias("repair", "recover", "fsck"))]
     pub async fn salvage(damaged: impl AsRef<Path>, new: impl AsRef<Path>) -> Result<SalvageReport> {
         let damaged = damaged.as_ref().to_owned();
@@ -229,7 +230,8 @@ impl<S: Disk, D: Disk> Copier<S, D> {
             last_id.map(|record| decode::<Id>(&record?).map(|(id, _)| id.sequence + 1)).transpose()?;
         let end = cursors.iter().copied().chain(after_id).fold(range.end.max(1), u64::max);
         let start = if range.end == 0 { end } else { range.start };
-        // A crash can also leave a finished message pending without a record, so only damage makes that a loss.
+        // A crash can also leave a finished message pending without a record, so only damage makes that a
+        // loss.
         let is_damaged = lost_relocated || !self.is_identified();
         let is_missing = |sequence: &u64| is_damaged && !relocated.contains_key(sequence);
         let mut lost: BTreeSet<u64> = pending.range(..start).copied().filter(is_missing).collect();
@@ -306,7 +308,8 @@ impl<S: Disk, D: Disk> Copier<S, D> {
         Ok(())
     }
 
-    /// A lost record may have been the only one to call a message pending. So all that it may cover become pending.
+    /// A lost record may have been the only one to call a message pending. So all that it may cover become
+    /// pending.
     fn copy_journal(
         &mut self,
         stream: u64,

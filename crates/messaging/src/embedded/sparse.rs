@@ -65,7 +65,8 @@ impl Sparse {
         Some(index)
     }
 
-    /// Removes dead records from the store, and copies live ones if they keep more than their own weight there.
+    /// Removes dead records from the store, and copies live ones if they keep more than their own weight
+    /// there.
     pub(super) fn compact(
         &mut self,
         store: &mut dyn Store,

@@ -230,7 +230,8 @@ impl State {
         topic.append(&mut *self.store, &letter.message, origin, self.now).map(drop)
     }
 
-    /// Resolves a batch of the dead letters below `end`, or of all. Returns their number and the `end` of the next call.
+    /// Resolves a batch of the dead letters below `end`, or of all. Returns their number and the `end` of the
+    /// next call.
     pub(super) fn resolve_batch(
         &mut self,
         topic: &str,

@@ -50,8 +50,8 @@ pub(super) trait Store: Send {
         Ok(())
     }
 
-    /// Whether more may be staged before the next commit. On a full disk, what is staged has to stay small enough for
-    /// the log's reserve, so only removals are staged without asking.
+    /// Whether more may be staged before the next commit. On a full disk, what is staged has to stay small
+    /// enough for the log's reserve, so only removals are staged without asking.
     fn has_room(&self) -> bool {
         true
     }

@@ -42,8 +42,8 @@ impl TopicState {
         })
     }
 
-    /// Rebuilds the counters from the messages, and completes changes that a crash cut in two. Returns the latest
-    /// stored time, or `now` if that is later.
+    /// Rebuilds the counters from the messages, and completes changes that a crash cut in two. Returns the
+    /// latest stored time, or `now` if that is later.
     pub(super) fn recover(&mut self, store: &mut dyn Store, now: u64) -> Result<u64> {
         let mut latest = self.groups.values().map(|group| group.saved.time).fold(now, u64::max);
         self.messages.load_relocated(store)?;
@@ -252,7 +252,8 @@ impl TopicState {
         self.evict_if(store, self.messages.first, |_, needed| !needed)
     }
 
-    /// Evicts the oldest message or the first of the range if `decide` agrees, given whether it is still needed.
+    /// Evicts the oldest message or the first of the range if `decide` agrees, given whether it is still
+    /// needed.
     fn evict_if(
         &mut self,
         store: &dyn Store,

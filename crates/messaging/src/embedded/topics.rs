@@ -53,7 +53,8 @@ impl Topics {
         }
     }
 
-    /// Sets the timers of the active topics. One that has not ended is kept if it is earlier, to spare the update.
+    /// Sets the timers of the active topics. One that has not ended is kept if it is earlier, to spare the
+    /// update.
     pub(super) fn set_timers(&mut self, now: u64) {
         for name in &self.active {
             let Some(topic) = self.all.get_mut(name) else { continue };

@@ -16,23 +16,24 @@ use crate::error::{Error, Result, ensure};
 use crate::settings::within;
 
 impl Embedded {
-    /// Opens or creates a durable broker in a directory, which only one broker can use at a time. It reads all stored
-    /// messages twice: to verify the log, and to rebuild the broker's state. Messages that were leased before are available again
-    /// at once.
+    /// Opens or creates a durable broker in a directory, which only one broker can use at a time. It reads
+    /// all stored messages twice: to verify the log, and to rebuild the broker's state. Messages that were
+    /// leased before are available again at once.
     ///
-    /// After the first start, use [`open_existing`](Self::open_existing), so that a missing volume is an error.
+    /// After the first start, use [`open_existing`](Self::open_existing), so that a missing volume is an
+    /// error.
     ///
     /// # Errors
-    /// [`Error::Storage`] if the directory is in use, damaged, or holds another application's log. Its source is the
-    /// [`quorate_wal::Error`], if there is one. [`Error::DiskFull`] if there is no room for a new log.
+    /// [`Error::Storage`] if the directory is in use, damaged, or holds another application's log. Its source
+    /// is the [`quorate_wal::Error`], if there is one. [`Error::DiskFull`] if there is no room for a new log.
     /// [`salvage`](Self::salvage) recovers a damaged directory.
     pub async fn open(path: impl AsRef<Path>) -> Result<Self> {
         let path = path.as_ref().to_owned();
         Self::start_durable(Config::default(), true, move |config| Log::open_with(path, config)).await
     }
 
-    /// Like [`open`](Self::open), but creates nothing. Use it where an unmounted or wiped volume must not look like
-    /// an empty queue.
+    /// Like [`open`](Self::open), but creates nothing. Use it where an unmounted or wiped volume must not
+    /// look like an empty queue.
     ///
     /// # Errors
     /// As [`open`](Self::open), or [`Error::NotFound`] if the directory has no log.
@@ -44,11 +45,12 @@ impl Embedded {
         Self::open(path).await
     }
 
-    /// Like [`open`](Self::open), on any disk and with other log settings. The broker limits its own batches, and
-    /// ignores `stage_bytes_max`.
+    /// Like [`open`](Self::open), on any disk and with other log settings. The broker limits its own batches,
+    /// and ignores `stage_bytes_max`.
     ///
     /// # Errors
-    /// As [`open`](Self::open), or [`Error::Invalid`] unless the log allows records of 4 KiB and states of 1 KiB.
+    /// As [`open`](Self::open), or [`Error::Invalid`] unless the log allows records of 4 KiB and states of 1
+    /// KiB.
     pub async fn with_disk(disk: impl Disk, config: Config) -> Result<Self> {
         within("record_bytes_max", config.record_bytes_max, 4096..=usize::MAX)?;
         within("state_bytes_max", config.state_bytes_max, 1024..=usize::MAX)?;

@@ -1,7 +1,8 @@
 //! A topic's size limits under `Overflow::Reject`, as publishers enforce them.
 //!
-//! The server's own limits are not safe. At `max_bytes`, NATS before 2.10.5 can admit a message and delete the oldest
-//! one. At `max_msgs`, the replicas of a 2.9 queue can decide differently, and a 2.10 cluster blocks the message's ID.
+//! The server's own limits are not safe. At `max_bytes`, NATS before 2.10.5 can admit a message and delete
+//! the oldest one. At `max_msgs`, the replicas of a 2.9 queue can decide differently, and a 2.10 cluster
+//! blocks the message's ID.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -44,7 +45,8 @@ struct Permit {
 }
 
 impl Admission {
-    /// Validates a message and runs `publish`, or returns `None` if the limits leave no room for it. `load` reads the topic.
+    /// Validates a message and runs `publish`, or returns `None` if the limits leave no room for it. `load`
+    /// reads the topic.
     ///
     /// It runs in a task, so that a caller that is not polled keeps neither the renewal nor the room.
     pub(super) async fn admit<F, T: Send + 'static>(

@@ -143,6 +143,7 @@ async fn unacknowledged<'a>(
 
 const PAGE_MAX: usize = 1024;
 const PAGE_BYTES_MAX: u64 = 16 << 20;
-/// `oldest_age` reads this many delivered messages, as many again that are not hidden, and as many undelivered ones.
+/// `oldest_age` reads this many delivered messages, as many again that are not hidden, and as many
+/// undelivered ones.
 const SCAN_MAX: usize = 128;
 const QUIET: Duration = Duration::from_millis(100);

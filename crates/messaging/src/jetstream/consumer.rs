@@ -17,8 +17,8 @@ use crate::{GroupConfig, Order, Outcome, Start};
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Settings {
     pub(super) config: GroupConfig,
-    /// The server's lease. A change would also move the end of each running lease and delay, so it can differ from the
-    /// visibility timeout. Consumers then set the end of each lease themselves.
+    /// The server's lease. A change would also move the end of each running lease and delay, so it can differ
+    /// from the visibility timeout. Consumers then set the end of each lease themselves.
     pub(super) ack_wait: Duration,
     /// How far the server's limit is above `pending_max`.
     pub(super) delayed_places: u64,

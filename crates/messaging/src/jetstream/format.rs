@@ -29,7 +29,8 @@ pub(super) fn headers(message: &Message) -> HeaderMap {
     headers
 }
 
-/// The headers of one group's copy of a message: a dead letter or its replay. `operation` deduplicates the copy.
+/// The headers of one group's copy of a message: a dead letter or its replay. `operation` deduplicates the
+/// copy.
 pub(super) fn copy_headers(message: &Message, group: &str, operation: &str) -> HeaderMap {
     let mut headers = headers(message);
     if let Some(id) = &message.id {
@@ -41,7 +42,8 @@ pub(super) fn copy_headers(message: &Message, group: &str, operation: &str) -> H
     headers
 }
 
-/// The inverse of [`headers`] and [`copy_headers`]. It accepts any headers, since other clients can publish too.
+/// The inverse of [`headers`] and [`copy_headers`]. It accepts any headers, since other clients can publish
+/// too.
 pub(super) fn message(
     subject: &str,
     headers: Option<&HeaderMap>,

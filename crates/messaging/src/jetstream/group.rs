@@ -81,7 +81,8 @@ impl RemoteGroup {
             let all = (0..lanes(&stored.config)).map(|index| Lane { index, ..first }.ensure(&stored));
             Ok::<_, Error>((try_join_all(all).await?, stored))
         };
-        // NATS 2.9 takes the creation of an existing consumer for an update, so only one client may create it.
+        // NATS 2.9 takes the creation of an existing consumer for an update, so only one client may create
+        // it.
         let (consumers, stored) = if topic.api.is_at_least([2, 10, 0]) || is_complete(first).await? {
             ensure.await?
         } else {
@@ -142,8 +143,8 @@ impl RemoteGroup {
         try_join_all((0..self.lanes).map(|lane| self.lane(lane).info())).await
     }
 
-    /// Keeps messages that are delayed or wait for a retry from using up the places of `pending_max`, since the server
-    /// counts them as in flight.
+    /// Keeps messages that are delayed or wait for a retry from using up the places of `pending_max`, since
+    /// the server counts them as in flight.
     pub(super) async fn fit_limit(&self, waiting: Waiting) -> Result<()> {
         let lane = self.lane(self.lanes - 1);
         let info = lane.info().await?;
@@ -156,7 +157,8 @@ impl RemoteGroup {
         Ok(())
     }
 
-    /// The deliveries of a message that were given back unprocessed. The server counts them, but they are no attempts.
+    /// The deliveries of a message that were given back unprocessed. The server counts them, but they are no
+    /// attempts.
     pub(super) async fn refunds(&self, sequence: u64) -> Result<u32> {
         let RemoteTopic { api, side_stream, .. } = &*self.topic;
         let stored = api.get(side_stream, Select::Last(&self.refund_subject(sequence))).await?;
@@ -197,8 +199,8 @@ impl RemoteGroup {
         })
     }
 
-    /// Adds the gap between the group's position and the topic's `first` message to the stored count, which it
-    /// returns. The server keeps no such count, and the gap closes with the next delivery.
+    /// Adds the gap between the group's position and the topic's `first` message to the stored count, which
+    /// it returns. The server keeps no such count, and the gap closes with the next delivery.
     pub(super) async fn count_dropped(&self, first: u64, consumers: &[ConsumerInfo]) -> Result<u64> {
         let api = &self.topic.api;
         let subject = self.side_subject("dropped");

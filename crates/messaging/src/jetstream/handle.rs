@@ -79,14 +79,14 @@ impl JetStream {
     }
 }
 
-/// The broker is healthy while its client is connected, which it checks every 250 ms without sending anything. That does
-/// not prove that a stream has a leader. It stops with [`Error::Closed`] if a client that the application supplied is
-/// drained or gives up reconnecting.
+/// The broker is healthy while its client is connected, which it checks every 250 ms without sending
+/// anything. That does not prove that a stream has a leader. It stops with [`Error::Closed`] if a client that
+/// the application supplied is drained or gives up reconnecting.
 ///
-/// A shutdown makes later [`Broker`](crate::Broker) calls fail with [`Error::Closed`], and flushes what the client has
-/// queued. It fails with [`Error::Unavailable`] if that is not possible within the request timeout. The connection stays
-/// open, because others may share it. Calls in flight, deliveries and consumers that have joined keep working, so stop
-/// the workers first.
+/// A shutdown makes later [`Broker`](crate::Broker) calls fail with [`Error::Closed`], and flushes what the
+/// client has queued. It fails with [`Error::Unavailable`] if that is not possible within the request
+/// timeout. The connection stays open, because others may share it. Calls in flight, deliveries and consumers
+/// that have joined keep working, so stop the workers first.
 ///
 /// # Panics
 ///

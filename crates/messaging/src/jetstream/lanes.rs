@@ -1,11 +1,11 @@
 //! Which pull requests a consumer sends, as a sans-IO state machine.
 //!
-//! The server leases a message as soon as a request waits for it, so a consumer asks for no more than it can take. An
-//! idle consumer *watches* its lane: a request for one byte leases nothing, ends when a message is ready, and is safe to
-//! abandon.
+//! The server leases a message as soon as a request waits for it, so a consumer asks for no more than it can
+//! take. An idle consumer *watches* its lane: a request for one byte leases nothing, ends when a message is
+//! ready, and is safe to abandon.
 //!
-//! Old servers lose a redelivery to such a request, and to one that has just expired. There, all requests are long, a
-//! watch pulls one message, and the session gives back what it cannot use.
+//! Old servers lose a redelivery to such a request, and to one that has just expired. There, all requests are
+//! long, a watch pulls one message, and the session gives back what it cannot use.
 
 use std::time::Duration;
 
@@ -174,7 +174,8 @@ impl Lanes {
         Some(request)
     }
 
-    /// Returns when the message's lease may have begun: with a short request, or after a long one's last timely answer.
+    /// Returns when the message's lease may have begun: with a short request, or after a long one's last
+    /// timely answer.
     pub(super) fn on_message(&mut self, lane: usize, bytes: usize, now: Instant) -> Instant {
         self.largest = bytes.max(self.largest - self.largest / 8);
         let count = self.lanes.len();
@@ -195,8 +196,8 @@ impl Lanes {
         if self.can_watch { lane.pulled } else { lane.active }
     }
 
-    /// How much earlier a lease may have begun than [`on_message`](Self::on_message) says. With a long request, only
-    /// the arrival is known.
+    /// How much earlier a lease may have begun than [`on_message`](Self::on_message) says. With a long
+    /// request, only the arrival is known.
     pub(super) fn transit_max(&self, lease: Duration) -> Duration {
         if self.can_watch { Duration::ZERO } else { (lease / 10).min(TRANSIT_MAX) }
     }

@@ -38,9 +38,9 @@ use crate::{Broker, DeadLetter, GroupConfig, Message, Published, Stats, TopicCon
 
 /// A [`Broker`] on NATS JetStream 2.9 or later, which many processes can share. Clones share a connection.
 ///
-/// A publish returns once a majority of the topic's replicas have written the message. It is synced to disk first only
-/// if the servers have `sync_interval: always`. Calls retry through leader elections, except a publish without an
-/// [`id`](Message::id) whose outcome is unknown.
+/// A publish returns once a majority of the topic's replicas have written the message. It is synced to disk
+/// first only if the servers have `sync_interval: always`. Calls retry through leader elections, except a
+/// publish without an [`id`](Message::id) whose outcome is unknown.
 ///
 /// As a [`Handle`](crate::Handle), it is healthy while it is connected to a server.
 ///
@@ -66,7 +66,8 @@ pub struct JetStream {
 
 /// Settings of a [`JetStream`] broker.
 ///
-/// With the `serde` feature, each field is optional, an unknown field is an error, and durations are text such as `"2s"`.
+/// With the `serde` feature, each field is optional, an unknown field is an error, and durations are text
+/// such as `"2s"`.
 #[derive(Clone, Debug)]
 #[cfg_attr(
     feature = "serde",
@@ -75,18 +76,18 @@ pub struct JetStream {
 )]
 #[non_exhaustive]
 pub struct JetStreamConfig {
-    /// The prefix of stream names and subjects, which keeps applications on one cluster apart: 1 to 64 ASCII letters,
-    /// digits, `-` and `_`. Default: `quorate`.
+    /// The prefix of stream names and subjects, which keeps applications on one cluster apart: 1 to 64 ASCII
+    /// letters, digits, `-` and `_`. Default: `quorate`.
     pub namespace: String,
-    /// The copies of each topic: 1 to 5. That many servers must be up to create one. Default: `None`, which gives a new
-    /// topic 3 on a cluster and 1 on a single server, and leaves an existing topic as it is.
+    /// The copies of each topic: 1 to 5. That many servers must be up to create one. Default: `None`, which
+    /// gives a new topic 3 on a cluster and 1 on a single server, and leaves an existing topic as it is.
     pub replicas: Option<usize>,
-    /// The wait for the first answer: 1 ms to 1 hour. Each retry waits half as long again. Raise it on a slow link.
-    /// Default: 2 s.
+    /// The wait for the first answer: 1 ms to 1 hour. Each retry waits half as long again. Raise it on a slow
+    /// link. Default: 2 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub request_timeout: Duration,
-    /// How long a request is retried before [`Error::Unavailable`]: `request_timeout` to 1 hour. A call can make
-    /// several requests. Default: 30 s, which covers a leader election.
+    /// How long a request is retried before [`Error::Unavailable`]: `request_timeout` to 1 hour. A call can
+    /// make several requests. Default: 30 s, which covers a leader election.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub retry_timeout: Duration,
 }
@@ -122,7 +123,8 @@ impl Default for JetStreamConfig {
 }
 
 impl JetStream {
-    /// Connects to one of a comma-separated list of server URLs, with the default settings. A URL may have credentials.
+    /// Connects to one of a comma-separated list of server URLs, with the default settings. A URL may have
+    /// credentials.
     ///
     /// # Errors
     /// As [`Connection::connect`].
@@ -132,7 +134,8 @@ impl JetStream {
 
     /// Uses a connected client of async-nats 0.46.
     ///
-    /// Superseded by [`with_connection`](Self::with_connection), which takes the same client, one of 0.53 or a [`Connection`].
+    /// Superseded by [`with_connection`](Self::with_connection), which takes the same client, one of 0.53 or
+    /// a [`Connection`].
     #[deprecated(since = "TBD", note = "use `with_connection`")]
     pub fn with_client(client: async_nats::Client, config: JetStreamConfig) -> Result<Self> {
         Self::with_connection(client, config)

@@ -13,9 +13,11 @@ use crate::Retention;
 use crate::error::Result;
 use crate::nats::api::{ConsumerInfo, Select};
 
-/// Removes some of the oldest messages if every group has acknowledged them. Returns whether a publish may now succeed.
+/// Removes some of the oldest messages if every group has acknowledged them. Returns whether a publish may
+/// now succeed.
 ///
-/// If the limits have refused a message of `refused_bytes`, and another publisher has made room for it since, it removes none.
+/// If the limits have refused a message of `refused_bytes`, and another publisher has made room for it since,
+/// it removes none.
 pub(super) async fn remove_acknowledged(topic: &RemoteTopic, refused_bytes: Option<u64>) -> Result<bool> {
     let RemoteTopic { api, stream, .. } = topic;
     let (config, info) = topic.load().await?;
@@ -84,7 +86,8 @@ async fn between_delayed(
     Ok(found)
 }
 
-/// A sequence number before which the consumer needs no message of the range, if it needs none before `floor`.
+/// A sequence number before which the consumer needs no message of the range, if it needs none before
+/// `floor`.
 async fn first_needed(
     topic: &RemoteTopic,
     info: &ConsumerInfo,

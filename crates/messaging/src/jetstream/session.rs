@@ -1,5 +1,5 @@
-//! Pull requests can deliver after the fetch that sent them has returned, so a task owns them. It keeps such messages
-//! for the next fetch, and gives them back if none comes soon.
+//! Pull requests can deliver after the fetch that sent them has returned, so a task owns them. It keeps such
+//! messages for the next fetch, and gives them back if none comes soon.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -166,7 +166,8 @@ impl Puller {
         self.answers = futures_util::stream::empty().boxed();
         let abandoned: Vec<_> = self.lanes.abandoned().collect();
         if !abandoned.is_empty() {
-            // Once the server knows that the subscription has ended, an inquiry makes it discard the requests.
+            // Once the server knows that the subscription has ended, an inquiry makes it discard the
+            // requests.
             sleep(UNSUBSCRIBE_PAUSE).await;
             let inquiries = join_all(abandoned.into_iter().map(|lane| self.group.lane(lane).info()));
             let _ = timeout(self.group.topic.api.request_timeout, inquiries).await;

@@ -1,4 +1,5 @@
-//! What becomes of a delivery. The server has no dead letters, delays or unprocessed deliveries, so the client adds them.
+//! What becomes of a delivery. The server has no dead letters, delays or unprocessed deliveries, so the
+//! client adds them.
 
 use std::time::Duration;
 
@@ -52,7 +53,8 @@ pub(super) async fn screen(
     Ok(None)
 }
 
-/// Moves a message that is out of attempts to the dead letters, or parks it. Returns `false` if it gets another attempt.
+/// Moves a message that is out of attempts to the dead letters, or parks it. Returns `false` if it gets
+/// another attempt.
 async fn give_up(group: &RemoteGroup, lease: &Lease) -> Result<bool> {
     if lease.message.attempt <= group.read_settings().await?.config.deliveries_max {
         return Ok(false);

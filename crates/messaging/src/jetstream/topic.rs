@@ -167,7 +167,8 @@ impl RemoteTopic {
                     Err(failure) => return Err(failure.into()),
                 }
             }
-            // Another publisher may have freed space meanwhile, so one more attempt follows a removal of nothing.
+            // Another publisher may have freed space meanwhile, so one more attempt follows a removal of
+            // nothing.
             if !freed {
                 break;
             }
@@ -186,8 +187,9 @@ impl RemoteTopic {
         rest.split_once('.').map_or((0, rest), |(lane, subject)| (lane.parse().unwrap_or(0), subject))
     }
 
-    /// Whether the server has the consumer fixes of 2.10.16. Before them, a pull that a redelivery does not fit loses
-    /// that delivery. In early 2.9 releases, any purge makes consumers forget their unacknowledged messages.
+    /// Whether the server has the consumer fixes of 2.10.16. Before them, a pull that a redelivery does not
+    /// fit loses that delivery. In early 2.9 releases, any purge makes consumers forget their unacknowledged
+    /// messages.
     pub(super) fn has_sound_consumers(&self) -> bool {
         self.api.is_at_least([2, 10, 16])
     }
@@ -197,8 +199,8 @@ impl RemoteTopic {
         num_replicas == 1 || self.api.is_at_least([2, 12, 0])
     }
 
-    /// The stored message with the ID in `headers`. The server has no lookup by ID, but checks for a duplicate before it
-    /// refuses an invalid rollup.
+    /// The stored message with the ID in `headers`. The server has no lookup by ID, but checks for a
+    /// duplicate before it refuses an invalid rollup.
     async fn find_duplicate(&self, subject: &str, headers: &HeaderMap) -> Option<u64> {
         let mut probe = HeaderMap::new();
         probe.insert(NATS_MESSAGE_ID, headers.get(NATS_MESSAGE_ID)?.clone());
@@ -263,8 +265,8 @@ impl RemoteTopic {
         })
     }
 
-    /// Runs `work` under one of a group's locks in the side stream. It goes on without the lock if the holder seems
-    /// dead, or if the server is too full to store it.
+    /// Runs `work` under one of a group's locks in the side stream. It goes on without the lock if the holder
+    /// seems dead, or if the server is too full to store it.
     pub(super) async fn locked<T>(&self, group: &str, lock: &str, work: impl Future<Output = T>) -> T {
         let lock = format!("{}.dropped.{group}~{lock}", self.root);
         let mut headers = HeaderMap::new();
@@ -317,8 +319,8 @@ fn not_done(error: Error) -> Error {
     }
 }
 
-/// Keys are hashed to this many subjects. An ordered group has one message in flight on each. Messages without a key
-/// take one more lane, which has no such limit.
+/// Keys are hashed to this many subjects. An ordered group has one message in flight on each. Messages
+/// without a key take one more lane, which has no such limit.
 pub(super) const KEY_LANES: usize = 16;
 /// Room for header names and for what a dead letter adds.
 const HEADROOM: u64 = 4096;

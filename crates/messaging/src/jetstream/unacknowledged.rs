@@ -1,8 +1,8 @@
 //! Which messages a consumer may still need.
 //!
-//! The server reports only where a consumer's acknowledgements are complete, and how many are missing beyond that. A queue
-//! removes acknowledged messages. On a topic they can be told from the others only if the missing ones are all hidden,
-//! because the client records those.
+//! The server reports only where a consumer's acknowledgements are complete, and how many are missing beyond
+//! that. A queue removes acknowledged messages. On a topic they can be told from the others only if the
+//! missing ones are all hidden, because the client records those.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -45,8 +45,8 @@ impl<'a> Unacknowledged<'a> {
         !self.hidden.is_empty() && self.hidden.len() as u64 == self.info.num_ack_pending
     }
 
-    /// The hidden messages, if they are proved to be the only delivered ones that the consumer needs. A record can be
-    /// stale, but a message that is far from due cannot have been acknowledged.
+    /// The hidden messages, if they are proved to be the only delivered ones that the consumer needs. A
+    /// record can be stale, but a message that is far from due cannot have been acknowledged.
     pub(super) async fn into_delayed(self) -> Result<Option<BTreeSet<u64>>> {
         if !self.is_exact() || self.hidden.len() > PROOF_MAX {
             return Ok(None);

@@ -1,4 +1,5 @@
-//! Whether JetStream can serve a stream. An idle client would not notice an outage, and a busy one retries through it.
+//! Whether JetStream can serve a stream. An idle client would not notice an outage, and a busy one retries
+//! through it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,8 +86,8 @@ struct Replica {
 }
 
 impl Info {
-    /// An answer alone proves nothing. Replicas answer while they have no leader, and a leader without followers takes
-    /// up to 20 s to step down.
+    /// An answer alone proves nothing. Replicas answer while they have no leader, and a leader without
+    /// followers takes up to 20 s to step down.
     fn has_quorum(&self) -> bool {
         let is_live = |replica: &&Replica| {
             !replica.offline && (replica.current || replica.active > 0) && replica.active < SILENCE_NANOS_MAX

@@ -1,7 +1,7 @@
 //! A client that is replaced when its server goes silent.
 //!
-//! async-nats 0.46 sends no pings while it has other things to send, and waits without a limit for the greeting of a
-//! server that is frozen. So a new client has to take over.
+//! async-nats 0.46 sends no pings while it has other things to send, and waits without a limit for the
+//! greeting of a server that is frozen. So a new client has to take over.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,5 @@
-//! What is needed of a NATS client, for each supported version of async-nats. Messages have the types of 0.46.
+//! What is needed of a NATS client, for each supported version of async-nats. Messages have the types of
+//! 0.46.
 
 use std::any::Any;
 use std::fmt::Debug;

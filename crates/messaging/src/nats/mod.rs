@@ -1,5 +1,5 @@
-//! The connection to NATS. The [`JetStream`](crate::JetStream) broker and the event store of `quorate-cqrs` can share
-//! one.
+//! The connection to NATS. The [`JetStream`](crate::JetStream) broker and the event store of `quorate-cqrs`
+//! can share one.
 
 #[doc(hidden)]
 pub mod api;
@@ -28,8 +28,8 @@ use crate::subject::check_name;
 
 /// A connection to NATS, and the JetStream domain to use. Clones share it.
 ///
-/// It also converts from a client of [`async_nats`] 0.46 or, with the feature `async-nats-053`, of 0.53. Such a client
-/// keeps the server's errors to itself, so a missing permission then shows as a timeout.
+/// It also converts from a client of [`async_nats`] 0.46 or, with the feature `async-nats-053`, of 0.53. Such
+/// a client keeps the server's errors to itself, so a missing permission then shows as a timeout.
 ///
 /// ```no_run
 /// use quorate_messaging::nats::Connection;
@@ -51,14 +51,15 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects to one of a comma-separated list of server URLs, and reconnects whenever needed. It leaves a server that
-    /// has been silent for 8 s.
+    /// Connects to one of a comma-separated list of server URLs, and reconnects whenever needed. It leaves a
+    /// server that has been silent for 8 s.
     ///
-    /// A URL may have a percent-encoded `user:password@` or `token@`. The first that does serves for all servers.
+    /// A URL may have a percent-encoded `user:password@` or `token@`. The first that does serves for all
+    /// servers.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a malformed URL, [`Error::Refused`] for wrong credentials, or [`Error::Unavailable`] if no
-    /// server accepts the connection.
+    /// [`Error::Invalid`] for a malformed URL, [`Error::Refused`] for wrong credentials, or
+    /// [`Error::Unavailable`] if no server accepts the connection.
     pub async fn connect(urls: &str) -> Result<Self> {
         let servers = parse(urls)?;
         let violations = Violations::default();
@@ -67,8 +68,8 @@ impl Connection {
         Ok(Self { violations, ..Self::new(link) })
     }
 
-    /// Like [`connect`](Self::connect), with options such as TLS or a credentials file. It replaces their event
-    /// callback. Only async-nats reconnects then, which can take minutes to leave a frozen server.
+    /// Like [`connect`](Self::connect), with options such as TLS or a credentials file. It replaces their
+    /// event callback. Only async-nats reconnects then, which can take minutes to leave a frozen server.
     pub async fn connect_with(urls: &str, options: ConnectOptions) -> Result<Self> {
         let violations = Violations::default();
         let client =
@@ -95,8 +96,8 @@ impl Connection {
         Self { link: Arc::new(link), domain: None, violations: Arc::default(), uploads }
     }
 
-    /// The permission error that explains why a request got no answer. One for a publish is reported once, because
-    /// the operator may grant the permission.
+    /// The permission error that explains why a request got no answer. One for a publish is reported once,
+    /// because the operator may grant the permission.
     fn violation(&self, subject: &str) -> Option<String> {
         let mut violations = self.violations.lock().unwrap_or_else(PoisonError::into_inner);
         let publish = format!("Publish to \"{subject}\"");
@@ -115,7 +116,8 @@ impl Connection {
 type Violations = Arc<Mutex<VecDeque<String>>>;
 type ConnectFailure = (ConnectErrorKind, BoxError);
 
-/// The client does not try the other servers if one dies or freezes during the handshake. Each attempt picks at random.
+/// The client does not try the other servers if one dies or freezes during the handshake. Each attempt picks
+/// at random.
 async fn dial(servers: &[ServerAddr], violations: &Violations) -> Result<Client, ConnectFailure> {
     let started = Instant::now();
     let mut attempts = 0;

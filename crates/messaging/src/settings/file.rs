@@ -10,8 +10,8 @@ use super::{GroupConfig, Order, Overflow, Retention, Start, TopicConfig};
 
 /// The settings of a queue, or of a topic and one group, as read from a config file.
 ///
-/// Each field is optional, an unknown field is an error, and durations are text such as `"250ms"`. On their own,
-/// [`TopicConfig`] and [`GroupConfig`] have serde's derived form, which needs each field.
+/// Each field is optional, an unknown field is an error, and durations are text such as `"250ms"`. On their
+/// own, [`TopicConfig`] and [`GroupConfig`] have serde's derived form, which needs each field.
 ///
 /// ```
 /// use quorate_messaging::handle::Checkable;

@@ -46,7 +46,8 @@ pub fn handler_time_left() -> Duration {
     CURRENT.try_with(time_left).unwrap_or(Duration::MAX)
 }
 
-/// Tells the worker whether the handler's success includes the acknowledgement. The end of the lease then does not cancel it.
+/// Tells the worker whether the handler's success includes the acknowledgement. The end of the lease then
+/// does not cancel it.
 pub fn note_acknowledgement(is_included: bool) {
     let _ = CURRENT.try_with(|current| current.is_acknowledging.set(is_included));
 }

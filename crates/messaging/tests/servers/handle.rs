@@ -88,7 +88,8 @@ async fn a_drained_client_stops_the_broker() {
     assert!(matches!(stop_error(&broker).await, Some(Error::Closed)));
 }
 
-/// An idle worker on the first server. Its calls retry for longer than a test runs, so their failures reveal nothing.
+/// An idle worker on the first server. Its calls retry for longer than a test runs, so their failures reveal
+/// nothing.
 async fn idle_worker(cluster: &NatsCluster) -> RunningWorker {
     let mut config = JetStreamConfig::default();
     config.retry_timeout = Duration::from_secs(3600);

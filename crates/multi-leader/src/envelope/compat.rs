@@ -1,11 +1,11 @@
 //! Converts between an [`Envelope`] and the [`Message`] of wire format 1, which all releases decode.
 //!
-//! That format has no fields for what protocol version 2 adds, so they travel as reserved entries of the message's
-//! version vector. Release 0.1.0 only compares the vector of a pull, so it ignores them. It would store the vector of a
-//! reply, which is why its pulls get replies in version 1.
+//! That format has no fields for what protocol version 2 adds, so they travel as reserved entries of the
+//! message's version vector. Release 0.1.0 only compares the vector of a pull, so it ignores them. It would
+//! store the vector of a reply, which is why its pulls get replies in version 1.
 //!
-//! An entry's actor is a 56-bit tag, a field number and a 64-bit argument. Its count is the field's value plus one.
-//! Unknown fields are skipped, so later versions can add more.
+//! An entry's actor is a 56-bit tag, a field number and a 64-bit argument. Its count is the field's value
+//! plus one. Unknown fields are skipped, so later versions can add more.
 
 #[cfg(test)]
 mod frozen;
@@ -80,7 +80,8 @@ pub(crate) fn decode(mut message: Message) -> Envelope {
 struct Extension {
     header: Header,
     wants_ages: bool,
-    /// In a batch: more changes follow, so the vector holds nothing but these entries. In a page: [`Page::is_partial`].
+    /// In a batch: more changes follow, so the vector holds nothing but these entries. In a page:
+    /// [`Page::is_partial`].
     is_partial: bool,
     ages: Vec<u64>,
     evicted: VersionVector,

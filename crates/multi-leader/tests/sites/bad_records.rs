@@ -21,8 +21,8 @@ fn held(world: &mut Sites, book: &Book<Node>, site: u64) -> Result<String, Viola
     Ok(view(world, book, site, &keys)?.keys().map(|key| key.escape_ascii().to_string()).collect())
 }
 
-/// Site 1 or 2 has a corrupt record of `b`, and cannot repair it while site 3 is dead. Site 2 has missed some changes. It
-/// resynchronizes if `removed_max` is zero.
+/// Site 1 or 2 has a corrupt record of `b`, and cannot repair it while site 3 is dead. Site 2 has missed some
+/// changes. It resynchronizes if `removed_max` is zero.
 fn beside_a_dead_site(corrupt: u64, removed_max: u64) {
     seeds(0..6).check(|run| {
         let (book, restarts) = (book(), run.swarm.pick("restarts", &[0u64, 1, 2]));

@@ -1,5 +1,5 @@
-//! The seeded simulation: clients at all sites, crashes, network faults, slow links, wrong clocks, bit flips and an
-//! operator who makes mistakes.
+//! The seeded simulation: clients at all sites, crashes, network faults, slow links, wrong clocks, bit flips
+//! and an operator who makes mistakes.
 
 mod extremes;
 
@@ -195,7 +195,8 @@ struct Clients {
 }
 
 impl Clients {
-    /// Keys `once/N` are written at step N, and the even ones deleted later. All sites contend for `shared/N`.
+    /// Keys `once/N` are written at step N, and the even ones deleted later. All sites contend for
+    /// `shared/N`.
     fn step(&mut self, world: &mut Sites, book: &Book<Node>, step: u64, stranger: Option<u64>) {
         for (_, request, reply, _) in &book.borrow().replies[self.replies..] {
             if let (Request::Read { key }, Ok(Reply::Read(seen))) = (request, reply) {

@@ -29,7 +29,8 @@ fn a_corrupt_record_does_not_delete_its_intact_copies() {
                 run_for(&mut world, Duration::from_millis(100))?;
             }
             run_for(&mut world, Duration::from_secs(4))?;
-            // The middle site cannot read the record that it must forward. One end is wiped, and the other has missed changes.
+            // The middle site cannot read the record that it must forward. One end is wiped, and the other
+            // has missed changes.
             rot(&world, 2, "b");
             book.borrow_mut().wiped.insert(NodeId::new(1));
             [1, 3].into_iter().try_for_each(|site| world.crash(NodeId::new(site)))?;
@@ -51,7 +52,8 @@ fn a_corrupt_record_does_not_delete_its_intact_copies() {
     }
 }
 
-/// The middle site of a line has a corrupt record. Writes made before and after the corruption still reach all sites.
+/// The middle site of a line has a corrupt record. Writes made before and after the corruption still reach
+/// all sites.
 #[test]
 fn writes_replicate_through_a_site_whose_record_is_corrupt() {
     seeds(0..20).check(|run| {

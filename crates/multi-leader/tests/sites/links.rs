@@ -100,7 +100,8 @@ fn a_site_reports_its_lag() {
 fn a_filtered_key_can_arrive_over_another_link() {
     seeds(0..20).check(|run| {
         let book = book();
-        // Site 1 sends site 2 only the "eu/" keys. Site 3 gets all keys from site 1, and sends site 2 the "us/" keys.
+        // Site 1 sends site 2 only the "eu/" keys. Site 3 gets all keys from site 1, and sends site 2 the
+        // "us/" keys.
         let mut world = sites(run, 3, &book, |site| match site {
             1 => Config::new(1).filtered_link(2, Scope::prefixes(["eu/"])).link(3),
             2 => Config::new(2).link(1).link(3),
@@ -272,7 +273,8 @@ fn a_disk_slower_than_the_resend_interval_does_not_block_replication() {
     });
 }
 
-/// One site returns and resynchronizes, while the other keeps deleting more keys than it keeps tombstones for.
+/// One site returns and resynchronizes, while the other keeps deleting more keys than it keeps tombstones
+/// for.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_resynchronization_finishes_during_continuous_deletes() {

@@ -16,19 +16,20 @@ use crate::frame::{Header, Invitation, Violation};
 
 /// Receives bulk streams.
 ///
-/// The example on [`Endpoint::open_bulk`](crate::Endpoint::open_bulk) implements a handler, registers it and resumes a
-/// transfer between two endpoints.
+/// The example on [`Endpoint::open_bulk`](crate::Endpoint::open_bulk) implements a handler, registers it and
+/// resumes a transfer between two endpoints.
 #[async_trait]
 pub trait BulkHandler: Send + Sync + 'static {
     /// Handles one stream: [accept](BulkOffer::accept) the offer, read to the end and return a response.
     ///
-    /// The sender gets the response, at most [`BulkOpen::HEAD_MAX`] bytes, from [`finish`](crate::BulkSink::finish). An
-    /// early response is held until the sender finishes; if more data arrives instead, the stream fails.
+    /// The sender gets the response, at most [`BulkOpen::HEAD_MAX`] bytes, from
+    /// [`finish`](crate::BulkSink::finish). An early response is held until the sender finishes; if more data
+    /// arrives instead, the stream fails.
     ///
     /// # Cancel safety
     ///
-    /// The future can be dropped at any `.await` when the sender cancels or the connection is lost. To support
-    /// resuming, store data as it arrives.
+    /// The future can be dropped at any `.await` when the sender cancels or the connection is lost. To
+    /// support resuming, store data as it arrives.
     ///
     /// # Errors
     ///
@@ -36,7 +37,8 @@ pub trait BulkHandler: Send + Sync + 'static {
     async fn on_bulk(&self, offer: BulkOffer) -> Result<Bytes, Status>;
 }
 
-/// An incoming bulk stream that has not been accepted yet. To reject it, return a [`Status`] from the handler.
+/// An incoming bulk stream that has not been accepted yet. To reject it, return a [`Status`] from the
+/// handler.
 pub struct BulkOffer {
     /// The sender.
     pub from: NodeIdentity,
@@ -76,8 +78,8 @@ pub struct BulkStream {
 impl BulkStream {
     /// Returns the next chunk, or `None` at the end of the stream.
     ///
-    /// Chunks are contiguous and 1 byte to 64 KiB long, regardless of the sender's write sizes. Reading grants the
-    /// sender more credit.
+    /// Chunks are contiguous and 1 byte to 64 KiB long, regardless of the sender's write sizes. Reading
+    /// grants the sender more credit.
     ///
     /// # Cancel safety
     ///
@@ -288,8 +290,8 @@ impl Drop for Receiving {
 }
 
 impl State {
-    /// Buffers received data. A slice pins its whole read buffer, so slices beyond the window's worth of buffers are
-    /// copied. Small chunks are merged.
+    /// Buffers received data. A slice pins its whole read buffer, so slices beyond the window's worth of
+    /// buffers are copied. Small chunks are merged.
     fn keep(&mut self, body: Bytes, window: usize) {
         if body.len() >= SHORT {
             let is_slice = self.chunks.len() < window / READ_MAX;

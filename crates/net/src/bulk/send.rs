@@ -12,8 +12,8 @@ use crate::link::Link;
 
 /// The sending end of a bulk stream, from [`Endpoint::open_bulk`](crate::Endpoint::open_bulk).
 ///
-/// Dropping it before [`finish`](Self::finish) returns cancels the stream: queued data is discarded and the receiver's
-/// handler is dropped.
+/// Dropping it before [`finish`](Self::finish) returns cancels the stream: queued data is discarded and the
+/// receiver's handler is dropped.
 #[must_use = "dropping the sink cancels the stream"]
 pub struct BulkSink {
     link: Arc<Link>,
@@ -42,13 +42,14 @@ impl BulkSink {
         Ok(sink)
     }
 
-    /// Returns the absolute offset of the next byte to write. Initially this is the offset that the receiver chose.
+    /// Returns the absolute offset of the next byte to write. Initially this is the offset that the receiver
+    /// chose.
     pub const fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// Queues data, waiting for space in [`bulk_buffer`](crate::EndpointConfig::bulk_buffer). A write larger than the
-    /// buffer waits until it is empty.
+    /// Queues data, waiting for space in [`bulk_buffer`](crate::EndpointConfig::bulk_buffer). A write larger
+    /// than the buffer waits until it is empty.
     ///
     /// # Cancel safety
     ///

@@ -55,15 +55,16 @@ impl Builder {
 
     /// Sets the process incarnation ID, for reproducible tests. The default is random.
     ///
-    /// It must differ on each start. Otherwise peers miss the restart and deliver messages that were meant for the
-    /// previous process.
+    /// It must differ on each start. Otherwise peers miss the restart and deliver messages that were meant
+    /// for the previous process.
     pub fn boot(mut self, boot: BootId) -> Self {
         self.boot = Some(boot);
         self
     }
 
-    /// Also connects to the nodes and clients that have this [named ID](ClusterId::from_name), and to none with another.
-    /// It is the first of two steps that [give a running cluster a name](crate::manual::operations#name-the-cluster).
+    /// Also connects to the nodes and clients that have this [named ID](ClusterId::from_name), and to none
+    /// with another. It is the first of two steps that
+    /// [give a running cluster a name](crate::manual::operations#name-the-cluster).
     pub fn adopting(mut self, name: ClusterId) -> Self {
         self.adopted = Some(name);
         self
@@ -83,8 +84,8 @@ impl Builder {
 
     /// Sets the address that other nodes should dial, which membership and discovery publish.
     ///
-    /// The default is the listening address. Set it when listening on a wildcard such as `0.0.0.0`, or behind NAT or a
-    /// container's port mapping. Port 0 stands for the listening port.
+    /// The default is the listening address. Set it when listening on a wildcard such as `0.0.0.0`, or behind
+    /// NAT or a container's port mapping. Port 0 stands for the listening port.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -103,10 +104,11 @@ impl Builder {
         self
     }
 
-    /// Starts the endpoint over plain TCP, listening on `address`. Port 0 selects a free port. Host names are resolved
-    /// by [`Names`] with the [`SystemResolver`].
+    /// Starts the endpoint over plain TCP, listening on `address`. Port 0 selects a free port. Host names are
+    /// resolved by [`Names`] with the [`SystemResolver`].
     ///
-    /// Unless you trust the whole network, use `bind_tls` (feature `tls`), which authenticates peers and encrypts.
+    /// Unless you trust the whole network, use `bind_tls` (feature `tls`), which authenticates peers and
+    /// encrypts.
     ///
     /// # Cancel safety
     ///
@@ -164,8 +166,8 @@ impl Builder {
     ///
     /// # Errors
     ///
-    /// A [`StartError`] if the configuration or an address is invalid, the node is its own peer, there is no Tokio
-    /// runtime, or system randomness is unavailable.
+    /// A [`StartError`] if the configuration or an address is invalid, the node is its own peer, there is no
+    /// Tokio runtime, or system randomness is unavailable.
     pub fn start(self, connector: impl Connector, acceptor: impl Acceptor) -> Result<Endpoint, StartError> {
         self.start_erased(Arc::new(connector), Box::new(acceptor))
     }

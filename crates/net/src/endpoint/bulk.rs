@@ -12,9 +12,9 @@ use crate::frame::Class;
 impl Endpoint {
     /// Opens a resumable byte stream and waits for the receiver to choose the start offset.
     ///
-    /// Each stream has its own flow control, so a slow receiver blocks only that stream. Streams share a connection
-    /// with [`Lane::Bulk`](quorate_transport::Lane::Bulk) messages, separate from the other lanes. After a failure,
-    /// reopen the stream and continue from [`offset`](BulkSink::offset).
+    /// Each stream has its own flow control, so a slow receiver blocks only that stream. Streams share a
+    /// connection with [`Lane::Bulk`](quorate_transport::Lane::Bulk) messages, separate from the other lanes.
+    /// After a failure, reopen the stream and continue from [`offset`](BulkSink::offset).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

@@ -11,10 +11,11 @@ use tokio::sync::watch;
 use super::Endpoint;
 use crate::status::{EndpointStatus, Reporter};
 
-/// The endpoint is healthy unless its listener keeps failing, or a peer refuses it because a newer process has its node
-/// ID. Unreachable peers do not affect its health.
+/// The endpoint is healthy unless its listener keeps failing, or a peer refuses it because a newer process
+/// has its node ID. Unreachable peers do not affect its health.
 ///
-/// Unlike the inherent [`shutdown`](Endpoint::shutdown), this one keeps its time limit if the future is dropped.
+/// Unlike the inherent [`shutdown`](Endpoint::shutdown), this one keeps its time limit if the future is
+/// dropped.
 impl Handle for Endpoint {
     type Status = EndpointStatus;
     type Event = PeerEvent;

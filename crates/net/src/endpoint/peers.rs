@@ -17,12 +17,12 @@ use crate::waiter;
 impl Endpoint {
     /// Adds a peer or updates its address, and pins the peer to that address.
     ///
-    /// A new peer is dialled immediately; adding it copies the peer table. A changed address ends any backoff or
-    /// attempt in progress, while established connections are kept. A malformed address is logged as an error, and the
-    /// peer is unreachable until it is corrected.
+    /// A new peer is dialled immediately; adding it copies the peer table. A changed address ends any backoff
+    /// or attempt in progress, while established connections are kept. A malformed address is logged as an
+    /// error, and the peer is unreachable until it is corrected.
     ///
-    /// [`set_peer_address`](quorate_transport::Transport::set_peer_address) returns that error instead. It also does
-    /// not pin the peer, so it can fall back on a [reverse connection](Self#reverse-connections).
+    /// [`set_peer_address`](quorate_transport::Transport::set_peer_address) returns that error instead. It
+    /// also does not pin the peer, so it can fall back on a [reverse connection](Self#reverse-connections).
     ///
     /// Does nothing for the local node or after shutdown.
     #[doc(alias = "add_peer", alias = "connect")]
@@ -38,12 +38,13 @@ impl Endpoint {
 
     /// Removes a peer and gracefully closes the connections to it.
     ///
-    /// New sends fail with `UnknownPeer`. If the peer is connected, [`Down`](quorate_transport::PeerEvent::Down) is
-    /// emitted immediately, queued messages are sent, and calls in flight may finish. The peer can still connect to
-    /// this node, and can be answered once it reconnects or sends again.
+    /// New sends fail with `UnknownPeer`. If the peer is connected,
+    /// [`Down`](quorate_transport::PeerEvent::Down) is emitted immediately, queued messages are sent, and
+    /// calls in flight may finish. The peer can still connect to this node, and can be answered once it
+    /// reconnects or sends again.
     ///
-    /// To change an address, call only [`set_peer`](Self::set_peer). Removing and re-adding a peer replaces its
-    /// draining connections, which fails their calls with `Indeterminate` and may lose one-way messages.
+    /// To change an address, call only [`set_peer`](Self::set_peer). Removing and re-adding a peer replaces
+    /// its draining connections, which fails their calls with `Indeterminate` and may lose one-way messages.
     pub fn remove_peer(&self, node: NodeId) {
         let guests = self.shared.lock_peers();
         guests.hide(node);
@@ -75,8 +76,8 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Makes a peer of a node that is connected to this one. That waits for the first send, so a client that only
-    /// calls costs no task and no event.
+    /// Makes a peer of a node that is connected to this one. That waits for the first send, so a client that
+    /// only calls costs no task and no event.
     #[cold]
     pub(super) fn guest(&self, node: NodeId) -> Option<Arc<Peer>> {
         let guests = self.lock_open()?;

@@ -45,7 +45,8 @@ impl Endpoint {
         let error = match timeout(limit, ended).await.ok().and_then(Result::ok).as_deref() {
             Some(Attempt::Up(_)) => return Ok(node),
             _ if *self.closing.borrow() => AddressError::Closed,
-            // The node has just identified itself at `address`, so this answer is from an address that it had before.
+            // The node has just identified itself at `address`, so this answer is from an address that it had
+            // before.
             Some(Attempt::Refused(refusal @ (Refusal::Itself | Refusal::WrongNode { .. }))) => {
                 AddressError::unreachable(
                     address,
@@ -139,8 +140,8 @@ async fn drop_if_superseded(shared: &Shared, found: &Hello) {
     }
 }
 
-/// Tries the other addresses of a name that has led to this node at `own`. The result is [`Refusal::Itself`] only if
-/// no other process listens at any of them.
+/// Tries the other addresses of a name that has led to this node at `own`. The result is [`Refusal::Itself`]
+/// only if no other process listens at any of them.
 async fn identify_other(
     shared: &Arc<Shared>,
     name: &str,

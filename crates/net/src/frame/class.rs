@@ -29,8 +29,8 @@ impl Class {
         }
     }
 
-    /// The minimum write budget. Small on the main connection to bound head-of-line blocking, and larger for bulk to
-    /// save system calls.
+    /// The minimum write budget. Small on the main connection to bound head-of-line blocking, and larger for
+    /// bulk to save system calls.
     const fn budget(self) -> usize {
         match self {
             Self::Main => 32 << 10,

@@ -113,8 +113,8 @@ fn the_write_budget_grows_on_full_writes_and_shrinks_on_partial_ones() {
     let mut stuck = Stuck { sink: Sink { taken: Vec::new(), piece: 1000 }, left: 1 };
     assert!(outbox.poll_write(&mut cx, &mut stuck).is_pending());
     assert_eq!(outbox.budget(), least);
-    // Bytes already passed to the writer cannot be overtaken. After them, the budget stays at its minimum while the
-    // stream is slow.
+    // Bytes already passed to the writer cannot be overtaken. After them, the budget stays at its minimum
+    // while the stream is slow.
     let mut handed = outbox.handed();
     assert!(handed <= most);
     while handed > least {

@@ -1,5 +1,5 @@
-//! The wire format, which no later version may change: readable examples, and hashes of ten thousand seeded encodings
-//! of each type.
+//! The wire format, which no later version may change: readable examples, and hashes of ten thousand seeded
+//! encodings of each type.
 
 use std::hash::Hasher;
 

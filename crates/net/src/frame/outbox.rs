@@ -16,11 +16,11 @@ use super::{FrameWriter, Header, Integrity, Kind, detached};
 
 /// A connection's priority write scheduler.
 ///
-/// At most `budget` bytes are passed to the writer, where their order is fixed. Large messages are fragmented, so this
-/// bounds head-of-line blocking.
+/// At most `budget` bytes are passed to the writer, where their order is fixed. Large messages are
+/// fragmented, so this bounds head-of-line blocking.
 ///
-/// While writes do not block, the budget doubles up to [`GROWTH`] times its minimum to save system calls. It resets
-/// when a write blocks.
+/// While writes do not block, the budget doubles up to [`GROWTH`] times its minimum to save system calls. It
+/// resets when a write blocks.
 pub(crate) struct Outbox {
     writer: FrameWriter,
     lanes: [Line<Sending>; 3],

@@ -5,10 +5,10 @@ use tokio::time::Instant;
 
 /// Delay-based congestion control for bulk connections, as a sans-IO state machine.
 ///
-/// TCP alone fills the bottleneck queue, which delays heartbeats even on other connections. Pings interleaved with the
-/// data measure queueing delay, and the window shrinks when it rises. This follows LEDBAT (RFC 6817) with the
-/// multiplicative decrease of LEDBAT++. The decrease empties the queue, so competing flows can measure the base delay
-/// and converge to equal shares. The delay target is a fraction of the round trip.
+/// TCP alone fills the bottleneck queue, which delays heartbeats even on other connections. Pings interleaved
+/// with the data measure queueing delay, and the window shrinks when it rises. This follows LEDBAT (RFC 6817)
+/// with the multiplicative decrease of LEDBAT++. The decrease empties the queue, so competing flows can
+/// measure the base delay and converge to equal shares. The delay target is a fraction of the round trip.
 pub(crate) struct Pace {
     window: usize,
     /// Byte counts: sent in total, sent before the last ping, and acknowledged by the last pong.
@@ -83,7 +83,8 @@ impl Pace {
         is_full || self.sent - self.pinged >= self.piece() as u64
     }
 
-    /// The maximum bytes between pings. It is a fraction of the window, so that some data is always in flight.
+    /// The maximum bytes between pings. It is a fraction of the window, so that some data is always in
+    /// flight.
     pub(crate) fn piece(&self) -> usize {
         (self.window / 4).clamp(FRAGMENT_MIN, PIECE_MAX)
     }
@@ -99,7 +100,8 @@ impl Pace {
         self.pings.push_back(Ping { sent: self.sent, at: now });
     }
 
-    /// Records the pong for the oldest ping. Returns its round-trip time, or `None` if no ping is outstanding.
+    /// Records the pong for the oldest ping. Returns its round-trip time, or `None` if no ping is
+    /// outstanding.
     pub(crate) fn pong(&mut self, now: Instant) -> Option<Duration> {
         let ping = self.pings.pop_front()?;
         let took = now.duration_since(ping.at);

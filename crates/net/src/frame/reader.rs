@@ -39,12 +39,13 @@ impl FrameReader {
         self.integrity = integrity;
     }
 
-    /// Returns the read buffer with at least a few kilobytes free. It grows with received data, not declared lengths.
+    /// Returns the read buffer with at least a few kilobytes free. It grows with received data, not declared
+    /// lengths.
     pub(crate) fn room(&mut self) -> &mut BytesMut {
         let missing = self.header.map_or(0, |header| header.len as usize).saturating_sub(self.buffer.len());
         let free = self.buffer.capacity() - self.buffer.len();
-        // A batch that is split at the buffer's end is answered by two writes. Between frames, making room copies
-        // nothing.
+        // A batch that is split at the buffer's end is answered by two writes. Between frames, making room
+        // copies nothing.
         let least = if self.buffer.is_empty() { READ / 2 } else { ROOM_MIN };
         if free < least.max(missing.min(READ)) {
             self.buffer.reserve(missing.clamp(READ, self.buffer.len().max(READ)));

@@ -11,8 +11,8 @@ use super::{Header, Integrity};
 
 /// Gathers frames and writes them with as few system calls as possible.
 ///
-/// Headers and short chunks are copied together, which is cheaper than an entry in a vectored write. Longer chunks are
-/// not copied.
+/// Headers and short chunks are copied together, which is cheaper than an entry in a vectored write. Longer
+/// chunks are not copied.
 #[derive(Default)]
 pub(crate) struct FrameWriter {
     pub(super) integrity: Integrity,
@@ -85,8 +85,8 @@ impl FrameWriter {
         polled
     }
 
-    /// Whether a blocked write has progressed since the last check, which shows that the peer is reading. Unblocked
-    /// writes prove nothing: the kernel also accepts them for a dead peer.
+    /// Whether a blocked write has progressed since the last check, which shows that the peer is reading.
+    /// Unblocked writes prove nothing: the kernel also accepts them for a dead peer.
     pub(crate) fn take_unstuck(&mut self) -> bool {
         std::mem::take(&mut self.unstuck)
     }

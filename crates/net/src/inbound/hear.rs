@@ -15,7 +15,8 @@ use crate::services::Place;
 
 /// Incoming frame processing.
 impl Inbound {
-    /// Processes deferred requests, then new frames. Only non-control requests wait for response buffer space.
+    /// Processes deferred requests, then new frames. Only non-control requests wait for response buffer
+    /// space.
     pub(super) fn hear(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), Violation> {
         if !self.postponed.is_empty() {
             self.resume(cx, now);

@@ -51,7 +51,8 @@ impl Wakers {
         }
     }
 
-    /// Moves the woken calls to `calls`, which must be empty. The next wake-up after this call wakes the task of `cx`.
+    /// Moves the woken calls to `calls`, which must be empty. The next wake-up after this call wakes the task
+    /// of `cx`.
     pub(super) fn collect(&self, cx: &Context<'_>, calls: &mut Vec<Arc<Signal>>) {
         debug_assert!(calls.is_empty());
         let mut woken = lock(&self.woken);

@@ -70,8 +70,8 @@ impl Link {
         self.lock().streams.has_work()
     }
 
-    /// Dequeues about `budget` bytes of stream data. They are written outside the lock, because a short chunk is copied
-    /// and then dropped.
+    /// Dequeues about `budget` bytes of stream data. They are written outside the lock, because a short chunk
+    /// is copied and then dropped.
     pub(crate) fn take_pieces(&self, budget: usize, pieces: &mut Vec<(Header, Body)>) {
         let mut left = Left::default();
         self.lock().streams.take(budget, pieces, &mut left);

@@ -15,9 +15,9 @@ type Answer = Result<Bytes, CallError>;
 
 /// The table of outstanding calls.
 ///
-/// IDs increase per lane in send order, so the receiver can detect duplicates. A call's slot is its ID modulo the table
-/// size, and IDs with an occupied slot are skipped. The table is at most half full. Doubling it cannot create
-/// collisions.
+/// IDs increase per lane in send order, so the receiver can detect duplicates. A call's slot is its ID modulo
+/// the table size, and IDs with an occupied slot are skipped. The table is at most half full. Doubling it
+/// cannot create collisions.
 pub(super) struct Calls {
     slots: Vec<Option<Call>>,
     live: usize,

@@ -1,5 +1,5 @@
-//! The link's lock guard. Waking tasks and dropping bodies can run user code that re-enters the link, so both are
-//! deferred until the lock is released.
+//! The link's lock guard. Waking tasks and dropping bodies can run user code that re-enters the link, so both
+//! are deferred until the lock is released.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::MutexGuard;

@@ -8,8 +8,8 @@ use super::{Left, Link, Phase, WakeReason};
 
 /// Connection state transitions.
 impl Link {
-    /// While disconnected, waits for `until`, for the link to close, or for the given event. Meanwhile it fails calls
-    /// whose deadlines pass.
+    /// While disconnected, waits for `until`, for the link to close, or for the given event. Meanwhile it
+    /// fails calls whose deadlines pass.
     pub(crate) async fn wait(&self, until: Option<Instant>, reason: WakeReason) {
         loop {
             let now = Instant::now();
@@ -83,7 +83,8 @@ impl Link {
         }
     }
 
-    /// Records a failed attempt. Queued messages are dropped, and new ones are refused until the next attempt.
+    /// Records a failed attempt. Queued messages are dropped, and new ones are refused until the next
+    /// attempt.
     pub(crate) fn failed(&self, why: Reason) {
         let left = {
             let mut state = self.lock();
@@ -111,7 +112,8 @@ impl Link {
         drop(left);
     }
 
-    /// Handles a goaway. Queued calls fail and new ones are refused, but queued one-way messages are still sent.
+    /// Handles a goaway. Queued calls fail and new ones are refused, but queued one-way messages are still
+    /// sent.
     pub(crate) fn peer_leaves(&self) {
         let mut left = Left::default();
         let mut state = self.lock();

@@ -124,8 +124,8 @@ impl Queues {
         queue.next += 1;
     }
 
-    /// Moves a lane's expired one-way messages to `dead`. It scans only if there may be any. Calls are removed when
-    /// their deadlines fail them.
+    /// Moves a lane's expired one-way messages to `dead`. It scans only if there may be any. Calls are
+    /// removed when their deadlines fail them.
     pub(super) fn expire(&mut self, lane: Lane, now: Instant, dead: &mut Vec<Queued>) {
         let queue = &mut self.lanes[lane.index()];
         if queue.earliest.is_some_and(|earliest| earliest <= now) {
@@ -169,7 +169,8 @@ impl Queues {
     }
 }
 
-/// How many of a lane's messages may pin read buffers. Copying the messages of a short queue would only waste time.
+/// How many of a lane's messages may pin read buffers. Copying the messages of a short queue would only waste
+/// time.
 const SLICES_MAX: usize = 256;
 /// Beyond that, slices up to this length are copied. It is a quarter of a read buffer.
 const DETACHED_MAX: usize = 16 << 10;

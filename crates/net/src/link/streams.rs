@@ -156,7 +156,8 @@ impl Streams {
         }
     }
 
-    /// A value that changes whenever the stream advances. The sink uses it to distinguish a slow peer from a stalled one.
+    /// A value that changes whenever the stream advances. The sink uses it to distinguish a slow peer from a
+    /// stalled one.
     pub(super) fn progress(&self, id: u32) -> (u64, u64) {
         self.open.get(&id).map_or((0, 0), |stream| (stream.at, stream.granted))
     }

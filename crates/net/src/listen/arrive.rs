@@ -26,8 +26,8 @@ pub(super) struct Arrived {
     pub(super) visit: Option<Visit>,
     /// The connection's sequence number.
     pub(super) arrival: u64,
-    /// Orders a peer's connections where their serial numbers do not. It is taken before the peer can learn of this one
-    /// and open the next.
+    /// Orders a peer's connections where their serial numbers do not. It is taken before the peer can learn
+    /// of this one and open the next.
     pub(super) order: u64,
 }
 
@@ -93,7 +93,8 @@ impl Arriving {
         let mut link = None;
         let mut order = *arrival;
         let mut access = Access::Member;
-        // A TLS client without a certificate must not receive what is meant for the node that it claims to be.
+        // A TLS client without a certificate must not receive what is meant for the node that it claims to
+        // be.
         let is_anonymous = stream.is_sealed() && !stream.is_proven();
         // All is reserved before the reply, so that an accepted peer is not then disconnected or unknown.
         let object = |theirs: &mut Hello, granted| {
@@ -126,7 +127,8 @@ impl Arriving {
         };
         let theirs = match handshake::accept(&mut stream, &mut reader, answer, object).await {
             Err(refused @ HandshakeError::Refused(_)) => {
-                // Close gracefully: some streams discard the last write on drop, and the peer needs the reason.
+                // Close gracefully: some streams discard the last write on drop, and the peer needs the
+                // reason.
                 stream.finish(CLOSE_WAIT_MAX).await;
                 return Err(refused);
             }

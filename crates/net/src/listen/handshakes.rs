@@ -9,8 +9,9 @@ use tokio::time::Instant;
 
 /// At the limit, new connections wait until a handshake ends or stalls. A stalled one is evicted.
 ///
-/// Waiting for each stall would let a flood of silent connections fill the listen backlog, and so keep all others out. During
-/// a flood, a new connection therefore evicts a random handshake, which gives each the same chance.
+/// Waiting for each stall would let a flood of silent connections fill the listen backlog, and so keep all
+/// others out. During a flood, a new connection therefore evicts a random handshake, which gives each the
+/// same chance.
 pub(super) struct HandshakeLimit {
     max: usize,
     stall_time: Duration,

@@ -10,7 +10,8 @@ pub(super) enum Headroom {
 }
 
 impl Headroom {
-    /// Call it right after an accept. Descriptors are allocated lowest first, so the accepted one is below the probe.
+    /// Call it right after an accept. Descriptors are allocated lowest first, so the accepted one is below
+    /// the probe.
     #[cfg(unix)]
     pub(super) fn probe() -> Self {
         use std::os::fd::AsRawFd;

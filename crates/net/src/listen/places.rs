@@ -7,8 +7,8 @@ use super::headroom::Headroom;
 use crate::frame::Class;
 use crate::throttle::Throttle;
 
-/// Connection slots, one per peer and class. A replacement shares its predecessor's slot, so a restarted peer is
-/// admitted.
+/// Connection slots, one per peer and class. A replacement shares its predecessor's slot, so a restarted peer
+/// is admitted.
 pub(super) struct Places {
     state: Mutex<State>,
     max: usize,

@@ -10,8 +10,8 @@ use crate::address;
 
 /// Resolves `host:port`. Numeric addresses need no thread.
 ///
-/// Lookups cannot be cancelled, so at most [`LOOKUPS_MAX`] run at once. Otherwise a hung resolver would exhaust the
-/// blocking pool.
+/// Lookups cannot be cancelled, so at most [`LOOKUPS_MAX`] run at once. Otherwise a hung resolver would
+/// exhaust the blocking pool.
 ///
 /// # Cancel safety
 ///

@@ -25,7 +25,8 @@ use super::lookup;
 /// ```
 #[async_trait]
 pub trait Resolve: Send + Sync + 'static {
-    /// Resolves a peer's configured address. It runs on each connection attempt; caching is up to the resolver.
+    /// Resolves a peer's configured address. It runs on each connection attempt; caching is up to the
+    /// resolver.
     ///
     /// # Cancel safety
     ///
@@ -117,8 +118,8 @@ impl Answer {
 
 /// The operating system's resolver, for `host:port` addresses.
 ///
-/// It supports neither TTLs nor SRV records. Lookups block a thread and cannot be cancelled, so at most 32 run at once
-/// per process.
+/// It supports neither TTLs nor SRV records. Lookups block a thread and cannot be cancelled, so at most 32
+/// run at once per process.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]

@@ -59,8 +59,8 @@ pub(super) enum Ended {
     Succeeded { old: Stream, by: Box<Dialled> },
 }
 
-/// A pending renewal. The switch happens as soon as no call is in flight. New sends pause at `hold_from`, remaining
-/// calls fail at `end`, and partial writes must finish by `last`.
+/// A pending renewal. The switch happens as soon as no call is in flight. New sends pause at `hold_from`,
+/// remaining calls fail at `end`, and partial writes must finish by `last`.
 struct Retiring {
     by: Box<Dialled>,
     hold_from: Instant,
@@ -328,8 +328,8 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Streams get the rest of the budget, and at least as many bytes as messages got. So a flood of either takes at
-    /// most half of the connection.
+    /// Streams get the rest of the budget, and at least as many bytes as messages got. So a flood of either
+    /// takes at most half of the connection.
     fn send_stream_data(&mut self, budget: usize) {
         let mut pieces = std::mem::take(&mut self.pieces);
         self.link.take_pieces(budget, &mut pieces);
@@ -402,6 +402,6 @@ fn header_of(queued: &Queued, now: Instant) -> Header {
     header
 }
 
-/// How long new sends are paused before a renewal fails the remaining calls. It is long enough for quick calls to
-/// finish, and short enough for heartbeats to wait.
+/// How long new sends are paused before a renewal fails the remaining calls. It is long enough for quick
+/// calls to finish, and short enough for heartbeats to wait.
 const HOLD_MAX: Duration = Duration::from_millis(100);

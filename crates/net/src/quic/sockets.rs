@@ -129,8 +129,8 @@ fn udp(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
     Ok(socket.into())
 }
 
-/// Lets a restarted node end its predecessor's connections with a stateless reset (RFC 9000, section 10.3), as a TCP
-/// reset would. That needs the keys of reset tokens and of connection IDs to survive the restart.
+/// Lets a restarted node end its predecessor's connections with a stateless reset (RFC 9000, section 10.3),
+/// as a TCP reset would. That needs the keys of reset tokens and of connection IDs to survive the restart.
 fn resetting(secret: &[u8], local: SocketAddr) -> EndpointConfig {
     let secret = hmac::Key::new(hmac::HMAC_SHA256, secret);
     let derive = |purpose| hmac::sign(&secret, format!("quorate/1 {purpose} {local}").as_bytes());

@@ -27,7 +27,8 @@ struct Limit {
 /// A permit for one call under its protocol's limit.
 pub(crate) struct Place(Option<Arc<Limit>>);
 
-/// One peer's usage across its connections. Control calls are counted separately so that others cannot starve them.
+/// One peer's usage across its connections. Control calls are counted separately so that others cannot starve
+/// them.
 pub(crate) struct Share {
     control: Counts,
     others: Counts,
@@ -106,8 +107,8 @@ impl Share {
         if lane == Lane::Control { &self.control } else { &self.others }
     }
 
-    /// Checks that the peer may start another call of this length on this lane. A call that alone exceeds the byte
-    /// limit may run only when no other does.
+    /// Checks that the peer may start another call of this length on this lane. A call that alone exceeds the
+    /// byte limit may run only when no other does.
     #[inline]
     pub(crate) fn check(&self, lane: Lane, len: usize) -> Result<(), Status> {
         let Counts { calls, bytes } = self.counts(lane);

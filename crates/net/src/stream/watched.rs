@@ -1,5 +1,5 @@
-//! Tracks peer activity below a buffering layer. TLS yields only whole records and buffers writes, so a slow link would
-//! look dead from above.
+//! Tracks peer activity below a buffering layer. TLS yields only whole records and buffers writes, so a slow
+//! link would look dead from above.
 
 use std::io;
 use std::pin::Pin;
@@ -43,8 +43,8 @@ impl Activity {
     }
 }
 
-/// A stream half that records reads and resumed writes. An unblocked write proves nothing, because the kernel also
-/// accepts it for a dead peer.
+/// A stream half that records reads and resumed writes. An unblocked write proves nothing, because the kernel
+/// also accepts it for a dead peer.
 pub(super) struct Watched<H> {
     half: H,
     signs: Activity,

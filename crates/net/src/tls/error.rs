@@ -9,8 +9,8 @@ use rustls::server::VerifierBuilderError;
 use rustls::{AlertDescription, CertificateError};
 use thiserror::Error;
 
-/// An error in the certificates, key, secret or node names of a [`Tls`](crate::Tls). Previously loaded material stays
-/// in use.
+/// An error in the certificates, key, secret or node names of a [`Tls`](crate::Tls). Previously loaded
+/// material stays in use.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum TlsError {
@@ -39,8 +39,8 @@ pub enum TlsError {
     /// The key does not match the certificate, or an input is malformed or unsupported.
     #[error("cannot use the TLS certificates or key: {0}; check their formats and that the key matches")]
     Unusable(#[from] rustls::Error),
-    /// [`NodeNames`](crate::NodeNames) returned no DNS name, IP address or SPIFFE ID. Connecting to that node fails
-    /// with [`Mistrust::WrongName`].
+    /// [`NodeNames`](crate::NodeNames) returned no DNS name, IP address or SPIFFE ID. Connecting to that node
+    /// fails with [`Mistrust::WrongName`].
     #[error("invalid TLS name {name:?} for node {node}; `NodeNames` must return a DNS name or IP address")]
     Name {
         /// The node.

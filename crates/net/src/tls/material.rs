@@ -51,9 +51,9 @@ impl TlsMaterial {
     /// - `key`: its unencrypted private key (PKCS #8, PKCS #1 or SEC1).
     /// - `roots`: the trusted CA certificates.
     ///
-    /// The text may be UTF-8 or UTF-16, with a byte order mark, indented, quoted, with any or escaped line ends, or
-    /// encoded in Base64 as in a Kubernetes secret. A file may also be a single DER item. A certificate or key is
-    /// skipped as a comment if other text precedes it on its line.
+    /// The text may be UTF-8 or UTF-16, with a byte order mark, indented, quoted, with any or escaped line
+    /// ends, or encoded in Base64 as in a Kubernetes secret. A file may also be a single DER item. A
+    /// certificate or key is skipped as a comment if other text precedes it on its line.
     ///
     /// # Errors
     ///
@@ -97,11 +97,12 @@ impl TlsMaterial {
 
     /// Sets the certificate revocation lists (CRLs) from PEM data, replacing any set before.
     ///
-    /// A certificate is rejected if any list of its issuer revokes it, in whatever order the lists are given. To lift a
-    /// hold, leave out the lists that contain it. With several lists, each adds one chain verification to a handshake.
+    /// A certificate is rejected if any list of its issuer revokes it, in whatever order the lists are given.
+    /// To lift a hold, leave out the lists that contain it. With several lists, each adds one chain
+    /// verification to a handshake.
     ///
-    /// Peer certificates whose issuer has no list are rejected. The `nextUpdate` date is not enforced: reload when a
-    /// new list is published.
+    /// Peer certificates whose issuer has no list are rejected. The `nextUpdate` date is not enforced: reload
+    /// when a new list is published.
     ///
     /// # Errors
     ///
@@ -112,8 +113,8 @@ impl TlsMaterial {
         Ok(self)
     }
 
-    /// Finds the faults for which any peer would reject the chain. Its issuer is not among them, because peers may
-    /// trust other roots.
+    /// Finds the faults for which any peer would reject the chain. Its issuer is not among them, because
+    /// peers may trust other roots.
     pub(super) fn check(&self, provider: &CryptoProvider) -> Result<(), TlsError> {
         let (leaf, intermediates) =
             self.chain.split_first().ok_or(TlsError::Missing { part: TlsPart::Chain })?;

@@ -6,8 +6,8 @@ use super::TlsError;
 
 /// Maps a node ID to the subject alternative name (SAN) that its certificate must carry.
 ///
-/// The name must be a DNS name, an IP address or a SPIFFE ID, and unique per node. It does not have to resolve. A
-/// wildcard certificate can act as any node that it matches.
+/// The name must be a DNS name, an IP address or a SPIFFE ID, and unique per node. It does not have to
+/// resolve. A wildcard certificate can act as any node that it matches.
 ///
 /// Use [`ClusterNames`] or a closure:
 ///
@@ -21,8 +21,9 @@ use super::TlsError;
 ///
 /// # SPIFFE
 ///
-/// A name that starts with `spiffe://` must equal the certificate's only URI SAN, as in an X.509-SVID. Pass the trust
-/// bundle as the roots. Each root is trusted for all names, so do not add the bundles of other trust domains.
+/// A name that starts with `spiffe://` must equal the certificate's only URI SAN, as in an X.509-SVID. Pass
+/// the trust bundle as the roots. Each root is trusted for all names, so do not add the bundles of other
+/// trust domains.
 ///
 /// ```
 /// use quorate_net::tls::NodeNames;
@@ -36,8 +37,9 @@ pub trait NodeNames: Send + Sync + 'static {
     /// Returns the certificate name of `node`.
     fn name(&self, node: NodeId) -> String;
 
-    /// Returns the names that make a certificate a [client's](crate::manual::operations#give-clients-their-own-credentials)
-    /// with this access. The default is none.
+    /// Returns the names that make a certificate a
+    /// [client's](crate::manual::operations#give-clients-their-own-credentials) with this access. The default
+    /// is none.
     fn client_names(&self, access: Access) -> Vec<String> {
         let _ = access;
         Vec::new()
@@ -52,9 +54,9 @@ impl<F: Fn(NodeId) -> String + Send + Sync + 'static> NodeNames for F {
 
 /// The standard certificate naming scheme, `node-<node ID>.<cluster ID>.quorate`.
 ///
-/// The node ID is decimal and the cluster ID has 16 hexadecimal digits. A certificate is therefore valid in only one
-/// cluster, even if clusters share a CA. A client's name is `<access>.client.<cluster ID>.quorate`, where the access is `read`,
-/// `write` or `administer`.
+/// The node ID is decimal and the cluster ID has 16 hexadecimal digits. A certificate is therefore valid in
+/// only one cluster, even if clusters share a CA. A client's name is `<access>.client.<cluster ID>.quorate`,
+/// where the access is `read`, `write` or `administer`.
 ///
 /// ```
 /// use quorate_net::tls::{ClusterNames, NodeNames};

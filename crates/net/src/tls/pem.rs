@@ -1,4 +1,5 @@
-//! Reads certificates, keys and revocation lists in the forms that editors, Windows, Docker and Kubernetes produce.
+//! Reads certificates, keys and revocation lists in the forms that editors, Windows, Docker and Kubernetes
+//! produce.
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
@@ -64,8 +65,8 @@ impl<'a> Pem<'a> {
     }
 }
 
-/// Keeps the ASCII characters, which decodes UTF-16 and drops byte order marks, even in concatenated files. Also undoes
-/// the escaped line ends of JSON and env files.
+/// Keeps the ASCII characters, which decodes UTF-16 and drops byte order marks, even in concatenated files.
+/// Also undoes the escaped line ends of JSON and env files.
 fn ascii(input: &[u8]) -> String {
     let text: String =
         input.iter().filter(|byte| matches!(byte, 1..=127)).map(|byte| char::from(*byte)).collect();
@@ -76,7 +77,8 @@ fn ascii(input: &[u8]) -> String {
 fn sections(mut text: &str, part: TlsPart) -> Option<Vec<(String, String)>> {
     let mut found = Vec::new();
     while let Some((before, rest)) = text.split_once(BEGIN) {
-        // A root that is commented out in any way must not be trusted, but a revocation list must not be overlooked.
+        // A root that is commented out in any way must not be trusted, but a revocation list must not be
+        // overlooked.
         let margin = before.rsplit(['\n', '\r']).next().unwrap_or_default();
         let is_comment = match part {
             TlsPart::Revocations => margin.contains('#'),

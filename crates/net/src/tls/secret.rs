@@ -1,8 +1,8 @@
-//! TLS between the holders of one secret. Each derives the same Ed25519 key from it, and presents that as a raw public
-//! key (RFC 7250).
+//! TLS between the holders of one secret. Each derives the same Ed25519 key from it, and presents that as a
+//! raw public key (RFC 7250).
 //!
-//! A client with a secret of its own cannot recognize the members' key. So a dialler names its key in an extra ALPN entry, and
-//! the acceptor answers a client with that same key.
+//! A client with a secret of its own cannot recognize the members' key. So a dialler names its key in an
+//! extra ALPN entry, and the acceptor answers a client with that same key.
 
 #[cfg(test)]
 mod frozen;
@@ -51,11 +51,11 @@ pub struct Secret {
 }
 
 impl Secret {
-    /// Reads one to eight secrets that are separated by commas or white space. Quotes around the list or a secret, and a
-    /// byte order mark, are ignored.
+    /// Reads one to eight secrets that are separated by commas or white space. Quotes around the list or a
+    /// secret, and a byte order mark, are ignored.
     ///
-    /// Each must be random text of at least 32 characters. Any client can get a public key against which to test
-    /// guesses, so a passphrase is not enough.
+    /// Each must be random text of at least 32 characters. Any client can get a public key against which to
+    /// test guesses, so a passphrase is not enough.
     ///
     /// # Errors
     ///
@@ -78,8 +78,9 @@ impl Secret {
         Err(TlsError::Secret { reason })
     }
 
-    /// Also admits the holders of these secrets, as [clients](crate::manual::operations#give-clients-their-own-credentials)
-    /// with this access. The text is read as by [`new`](Self::new). The call can be repeated, for the same access too.
+    /// Also admits the holders of these secrets, as
+    /// [clients](crate::manual::operations#give-clients-their-own-credentials) with this access. The text is
+    /// read as by [`new`](Self::new). The call can be repeated, for the same access too.
     ///
     /// # Errors
     ///

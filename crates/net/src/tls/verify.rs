@@ -1,4 +1,5 @@
-//! Certificate verification: rustls's verifiers, with every revocation list applied and an optional name check.
+//! Certificate verification: rustls's verifiers, with every revocation list applied and an optional name
+//! check.
 
 use std::fmt;
 use std::sync::Arc;

@@ -152,8 +152,8 @@ fn speaks_quorate(secured: &CommonState) -> io::Result<()> {
     }
 }
 
-/// The limit on encrypted bytes that rustls buffers. It exceeds the usual write size, whose remainder would otherwise
-/// need its own write.
+/// The limit on encrypted bytes that rustls buffers. It exceeds the usual write size, whose remainder would
+/// otherwise need its own write.
 const UNSENT_MAX: usize = 96 << 10;
 /// How long a refused peer may take to close. Meanwhile it counts as an unfinished handshake.
 const CLOSE_WAIT_MAX: Duration = Duration::from_millis(500);

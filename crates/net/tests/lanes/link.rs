@@ -1,5 +1,5 @@
-//! An in-memory link with a bandwidth and a latency, which its connections share packet by packet. It uses the
-//! runtime's clock, so a test with a paused clock is exact and fast.
+//! An in-memory link with a bandwidth and a latency, which its connections share packet by packet. It uses
+//! the runtime's clock, so a test with a paused clock is exact and fast.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -31,7 +31,8 @@ pub(crate) const ONE: NodeId = NodeId::new(1);
 pub(crate) const TWO: NodeId = NodeId::new(2);
 pub(crate) const CLUSTER: ClusterId = ClusterId::new(1);
 
-/// Short backoffs and a fixed seed. After a refusal, the next attempt is an hour later unless something changes.
+/// Short backoffs and a fixed seed. After a refusal, the next attempt is an hour later unless something
+/// changes.
 pub(crate) fn config() -> EndpointConfig {
     let mut config = EndpointConfig::default();
     config.backoff_min = Duration::from_millis(1);

@@ -92,8 +92,8 @@ pub(crate) fn hello(versions: (u16, u16)) -> Vec<u8> {
     frame(1, 0, 0, &body)
 }
 
-/// A test handler. It never answers `stick`, answers `wait` and `wait long` when released, `yield` after a yield and
-/// `too long` with an oversized response, and echoes the rest.
+/// A test handler. It never answers `stick`, answers `wait` and `wait long` when released, `yield` after a
+/// yield and `too long` with an oversized response, and echoes the rest.
 struct Answerer {
     begun: mpsc::UnboundedSender<String>,
     dropped: mpsc::UnboundedSender<()>,

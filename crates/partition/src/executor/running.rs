@@ -15,9 +15,9 @@ use crate::{Catalog, PartitionId, Plan, Progress, Step};
 /// An [`Executor`] that runs plans in the background. Dropping it stops it.
 ///
 /// After a step or the catalog has failed [`attempts_max`](super::Config::attempts_max) times, it waits for
-/// [`backoff_max`](super::Config::backoff_max) and tries again. Other steps and later plans run meanwhile. As a
-/// [`Handle`], it is unhealthy while a step is stuck or the catalog cannot be read. A shutdown aborts the steps in flight,
-/// like a crash. A panic in the [`Cluster`] stops it.
+/// [`backoff_max`](super::Config::backoff_max) and tries again. Other steps and later plans run meanwhile. As
+/// a [`Handle`], it is unhealthy while a step is stuck or the catalog cannot be read. A shutdown aborts the
+/// steps in flight, like a crash. A panic in the [`Cluster`] stops it.
 #[must_use = "the executor stops when this is dropped"]
 pub struct RunningExecutor<C> {
     executor: Executor<C>,
@@ -59,7 +59,8 @@ pub enum ExecutorEvent {
 
 impl<C: Cluster> Executor<C> {
     /// Starts a task that resumes the catalog's unfinished plan, and then runs each
-    /// [submitted](RunningExecutor::submit) one. While it is idle, it reads the catalog every 5 s, only for its health.
+    /// [submitted](RunningExecutor::submit) one. While it is idle, it reads the catalog every 5 s, only for
+    /// its health.
     ///
     /// # Panics
     ///

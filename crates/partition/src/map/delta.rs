@@ -6,7 +6,8 @@ use super::table::Entry;
 use crate::codec::{self, Reader, Writer};
 use crate::{Error, Partition, PartitionId, Scheme};
 
-/// The partitions that changed between two versions of a map. See [`PartitionMap::apply`](crate::PartitionMap::apply).
+/// The partitions that changed between two versions of a map. See
+/// [`PartitionMap::apply`](crate::PartitionMap::apply).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Delta {
     pub(super) cluster: ClusterId,

@@ -89,7 +89,8 @@ impl Start for Level<Entry> {
     }
 }
 
-/// Sorted items. The first is not indexed, because a search arrives only with a position at or after its start.
+/// Sorted items. The first is not indexed, because a search arrives only with a position at or after its
+/// start.
 #[derive(Clone)]
 struct Level<T> {
     items: Vec<T>,

@@ -7,7 +7,8 @@ use std::collections::BinaryHeap;
 use super::layout::{Host, Layout, Shard, Shift};
 
 pub(super) fn balance(layout: &mut Layout, tolerance: f64) {
-    // Searches continue where the previous one stopped, so replicas that cannot move are not tried for each move.
+    // Searches continue where the previous one stopped, so replicas that cannot move are not tried for each
+    // move.
     let mut cursors = vec![0; layout.hosts.len()];
     loop {
         let before = layout.log.len();
@@ -65,8 +66,8 @@ fn best_move(layout: &Layout, host: usize, cursor: &mut usize, tolerance: f64) -
     best.map(|(_, shift)| shift)
 }
 
-/// Moving an idle replica takes no load off its node, so it has to even out the bytes. Moving a nearly empty one has to even out the
-/// number of replicas.
+/// Moving an idle replica takes no load off its node, so it has to even out the bytes. Moving a nearly empty
+/// one has to even out the number of replicas.
 fn relieves(source: &Host, target: &Host, shard: &Shard, existence: u64) -> bool {
     let evens_out = |measure: fn(&Host) -> u64, moved: u64| {
         let level = |host: &Host, sign: f64| {

@@ -83,7 +83,8 @@ impl Layout {
         let needed = total(|usage| usage.bytes) * planner.replicas as u128;
         let capacity = hosts.iter().filter(|host| host.weight > 0).map(|host| host.room as u128).sum();
         problems.extend((needed > capacity).then_some(PlanError::Capacity { needed, capacity }));
-        // With this total, a negligible difference is a twentieth of a node's cost, which is the default tolerance.
+        // With this total, a negligible difference is a twentieth of a node's cost, which is the default
+        // tolerance.
         let least =
             |negligible: u64| 20 * u128::from(negligible) * hosts.len() as u128 / planner.replicas as u128;
         let bytes = total(|usage| usage.bytes).max(least(planner.negligible.bytes));
@@ -220,7 +221,8 @@ impl Layout {
         }
     }
 
-    /// Whether `host` could take the smallest replica. Rankings omit other nodes, which each search would have to skip.
+    /// Whether `host` could take the smallest replica. Rankings omit other nodes, which each search would
+    /// have to skip.
     pub(super) fn has_room(&self, host: usize) -> bool {
         self.hosts[host].accepts() && self.hosts[host].room >= i128::from(self.bytes_min)
     }
@@ -310,8 +312,8 @@ impl Host {
     }
 }
 
-/// The planner minimises the sum of `cost² / weight` over the nodes. A level is the change of that sum per unit of cost
-/// moved. Levels are not negative, so their bits have the same order as their values.
+/// The planner minimises the sum of `cost² / weight` over the nodes. A level is the change of that sum per
+/// unit of cost moved. Levels are not negative, so their bits have the same order as their values.
 impl Host {
     pub(super) fn level_with(&self, cost: u64) -> f64 {
         (2 * self.cost + cost) as f64 / f64::from(self.weight)

@@ -1,4 +1,5 @@
-//! Evens out the first replicas along augmenting paths, which gives the best balance that the placement allows.
+//! Evens out the first replicas along augmenting paths, which gives the best balance that the placement
+//! allows.
 
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
@@ -46,13 +47,15 @@ struct Leaders<'a> {
 }
 
 impl Leaders<'_> {
-    /// What the node's last leader adds to the sum of `leaders² / weight`, if it had `more`. The bits keep the order.
+    /// What the node's last leader adds to the sum of `leaders² / weight`, if it had `more`. The bits keep
+    /// the order.
     fn level(&self, host: usize, more: usize) -> u64 {
         let added = (2 * (self.led[host].len() + more)).saturating_sub(1);
         (added as f64 / f64::from(self.layout.hosts[host].weight)).to_bits()
     }
 
-    /// Passes leaderships from `source` along a shortest path to a node with a lower level, and returns that node.
+    /// Passes leaderships from `source` along a shortest path to a node with a lower level, and returns that
+    /// node.
     fn relieve(&mut self, source: usize) -> Option<usize> {
         let layout = self.layout;
         let mut parents = BTreeMap::new();

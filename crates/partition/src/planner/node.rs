@@ -24,7 +24,8 @@ pub enum NodeState {
     Cordoned,
     /// It serves its replicas until they have moved away.
     Draining,
-    /// It does not answer, but may return. It keeps its replicas, and their partitions move only for a repair.
+    /// It does not answer, but may return. It keeps its replicas, and their partitions move only for a
+    /// repair.
     Down,
     /// It is not expected to return. Its replicas are replaced before anything else is done.
     Dead,
@@ -60,7 +61,8 @@ impl Node {
         Self { capacity: bytes, ..self }
     }
 
-    /// Sets the node's zone and rack. If one node has a location, each node that keeps its replicas needs one.
+    /// Sets the node's zone and rack. If one node has a location, each node that keeps its replicas needs
+    /// one.
     #[must_use]
     pub fn location(self, location: Location) -> Self {
         Self { location: Some(location), ..self }

@@ -5,7 +5,8 @@ use super::layout::{Layout, Shift};
 use crate::Operation;
 
 pub(super) fn shifts(layout: &Layout) -> Vec<Shift> {
-    // Full nodes can wait for each other in the net changes. The search's own order takes detours but always fits.
+    // Full nodes can wait for each other in the net changes. The search's own order takes detours but always
+    // fits.
     within_capacity(layout, by_urgency(layout, net_changes(layout))).unwrap_or_else(|| layout.log.clone())
 }
 
@@ -53,9 +54,9 @@ fn net_changes(layout: &Layout) -> Vec<Shift> {
     shifts
 }
 
-/// Missing and dead replicas come first, then moves off draining nodes, other moves and removals. In the first two
-/// classes, the partitions with the fewest sound replicas come first. Among equals the nodes take turns, so that
-/// neighbouring operations can run at once.
+/// Missing and dead replicas come first, then moves off draining nodes, other moves and removals. In the
+/// first two classes, the partitions with the fewest sound replicas come first. Among equals the nodes take
+/// turns, so that neighbouring operations can run at once.
 fn by_urgency(layout: &Layout, mut shifts: Vec<Shift>) -> Vec<Shift> {
     let class = |shift: &Shift| match (live_source(layout, shift), shift.to) {
         (None, _) => 0,

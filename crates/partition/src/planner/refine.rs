@@ -1,7 +1,8 @@
 //! Makes a placement of equal partitions optimal, by cancelling negative cycles as in a minimum-cost flow.
 //!
-//! A chain of moves changes the load of its first and last node only. It helps if it improves the balance, or keeps the
-//! balance and leaves fewer replicas away from their original nodes. The local search leaves few such chains.
+//! A chain of moves changes the load of its first and last node only. It helps if it improves the balance, or
+//! keeps the balance and leaves fewer replicas away from their original nodes. The local search leaves few
+//! such chains.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -15,7 +16,8 @@ pub(super) fn refine(layout: &mut Layout) {
     }
 }
 
-/// The best known chain to a node: the level of its first node, and the moves that it saves. Greater is better.
+/// The best known chain to a node: the level of its first node, and the moves that it saves. Greater is
+/// better.
 type Label = (u64, i64);
 
 /// A label-correcting search for shortest paths from all nodes at once.

@@ -40,7 +40,8 @@ pub(super) fn repair(layout: &mut Layout, replicas: usize) {
             });
         }
     }
-    // Scarce room goes to the partitions with the fewest live replicas. Among equals, large ones are the hardest to fit.
+    // Scarce room goes to the partitions with the fewest live replicas. Among equals, large ones are the
+    // hardest to fit.
     broken.sort_by_cached_key(|shard| {
         let live = layout.holders(*shard).filter(|host| layout.hosts[*host].answers()).count();
         (live, Reverse((layout.shards[*shard].bytes, layout.shards[*shard].cost)))

@@ -12,8 +12,8 @@ use crate::{Delta, Error, Partition, PartitionId, PartitionMap, Redirect};
 
 pub(super) struct Cache {
     pub(super) map: Arc<PartitionMap>,
-    /// Descriptors from redirects that are newer than the map. They keep a partition reachable before the authority
-    /// has recorded a step.
+    /// Descriptors from redirects that are newer than the map. They keep a partition reachable before the
+    /// authority has recorded a step.
     hints: VecDeque<Partition>,
     /// The node to try first, where it is not the first replica.
     preferred: BTreeMap<PartitionId, NodeId>,
@@ -22,10 +22,11 @@ pub(super) struct Cache {
     /// The nodes that have failed a request since the latest fetch ended.
     pub(super) failed_since_fetch: BTreeSet<NodeId>,
     avoid_for: Duration,
-    /// Partitions whose replicas have all failed since the map changed. Nodes that are gone send no redirects.
+    /// Partitions whose replicas have all failed since the map changed. Nodes that are gone send no
+    /// redirects.
     outdated: BTreeSet<PartitionId>,
-    /// Whether the refresh before the latest retrial has failed or was dropped. The next retrial then goes without one, so that
-    /// a source that hangs cannot keep calls from a node.
+    /// Whether the refresh before the latest retrial has failed or was dropped. The next retrial then goes
+    /// without one, so that a source that hangs cannot keep calls from a node.
     pub(super) skips_refresh: bool,
     /// The number of the latest claim of the right to fetch.
     pub(super) claims: u64,
@@ -72,8 +73,8 @@ impl Cache {
         Route { node: *node.unwrap_or(&replicas[first]), partition: partition.clone() }
     }
 
-    /// Like `route`, for a request that is sent. Also returns whether it gives a suspect another try. Other calls go on avoiding
-    /// that node until it has answered.
+    /// Like `route`, for a request that is sent. Also returns whether it gives a suspect another try. Other
+    /// calls go on avoiding that node until it has answered.
     pub(super) fn dispatch(&mut self, key: &[u8], last: Option<&Redirect>) -> (Route, bool) {
         let route = self.route(key, last);
         let tried = self.suspects.get_mut(&route.node).map(|since| std::mem::replace(since, Instant::now()));
@@ -86,7 +87,8 @@ impl Cache {
         self.skips_refresh
     }
 
-    /// Whether the key's only route is a node that calls still avoid, and that may have left the map since the latest fetch.
+    /// Whether the key's only route is a node that calls still avoid, and that may have left the map since
+    /// the latest fetch.
     pub(super) fn has_only_failed_route(&self, key: &[u8]) -> bool {
         if self.failed_since_fetch.is_empty() {
             return false;

@@ -12,7 +12,8 @@ use super::publish::{Publish, store_one};
 use super::{Result, Work, duration, message, text};
 use crate::database::{Database, Retry, signed};
 
-/// Does what is due in a group: removes old messages, and dead-letters those that have had their last attempt.
+/// Does what is due in a group: removes old messages, and dead-letters those that have had their last
+/// attempt.
 pub(super) async fn sweep(database: &Database, sql: &mut PgConnection, group: i32) -> Work<()> {
     database.query("SELECT @.sweep(g) FROM @.groups g WHERE id = $1").bind(group).execute(sql).await?;
     Ok(())
@@ -79,7 +80,8 @@ pub(super) async fn list(
 }
 
 pub(super) async fn oldest_age(database: &Database, topic: &str, group: &str) -> Result<Option<Duration>> {
-    // The candidates are the first new delivery, those that were tried, and the lowest, which may wait for its key.
+    // The candidates are the first new delivery, those that were tried, and the lowest, which may wait for
+    // its key.
     let statement = "
         SELECT @.now_us() - min(coalesce(m.due_at, m.published_at)) FROM @.messages m
         WHERE m.topic = (SELECT topic FROM @.groups WHERE id = $1) AND m.seq = ANY (ARRAY(

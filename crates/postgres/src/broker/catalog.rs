@@ -72,7 +72,8 @@ pub(super) async fn require_group(
     Ok(find_group(database, sql, topic, group).await?.ok_or_else(|| missing_group(topic, group))?)
 }
 
-/// Returns a group that has its whole backlog. That is copied in parts, because a transaction has a time limit.
+/// Returns a group that has its whole backlog. That is copied in parts, because a transaction has a time
+/// limit.
 pub(super) async fn group(database: &Database, topic: &str, group: &str) -> Result<Group> {
     loop {
         let found = database
@@ -112,7 +113,8 @@ pub(super) async fn save_topic(
     update: bool,
 ) -> Result<TopicConfig> {
     config.validate()?;
-    // Most calls change nothing. A read can be repeated if its connection is lost, whereas the outcome of a write would be unknown.
+    // Most calls change nothing. A read can be repeated if its connection is lost, whereas the outcome of a
+    // write would be unknown.
     if let Some(stored) = read_topic(database, topic).await?.filter(|stored| !update || stored == config) {
         return Ok(stored);
     }
@@ -127,7 +129,8 @@ pub(super) async fn save_topic(
                 let insert = "INSERT INTO @.topics (name, settings) VALUES ($1, $2::jsonb) ON CONFLICT DO NOTHING RETURNING id";
                 if let Some(row) = database.query(insert).bind(topic).bind(&settings).fetch_optional(scope.sql()).await? {
                     let id: i32 = row.try_get(0)?;
-                    // Without credit, the first publishers would all read the usage, which is a conflict if they are serializable.
+                    // Without credit, the first publishers would all read the usage, which is a conflict if
+                    // they are serializable.
                     let credit = signed(config.messages_max.min(config.bytes_max / 1024)) - 1;
                     for sequence in [format!("numbers_{id}"), format!("credit_{id} INCREMENT -1 MAXVALUE {} START {credit}", i64::MAX)] {
                         database.query(&format!("CREATE SEQUENCE IF NOT EXISTS @.{sequence}")).execute(scope.sql()).await?;
@@ -256,8 +259,8 @@ async fn check_sequences(database: &Database, sql: &mut PgConnection) -> Work<()
     Ok(database.query("SELECT @.check_sequences(0)").execute(sql).await.map(drop)?)
 }
 
-/// A placeholder collects a queue's deliveries until it becomes the queue's group. The first group thus neither waits for
-/// publishers nor copies messages. It keeps the keys, in case that group is ordered.
+/// A placeholder collects a queue's deliveries until it becomes the queue's group. The first group thus
+/// neither waits for publishers nor copies messages. It keeps the keys, in case that group is ordered.
 pub(super) async fn insert_placeholder(database: &Database, sql: &mut PgConnection, topic: i32) -> Work<()> {
     let mut config = GroupConfig::default();
     config.order = Order::PerKey;

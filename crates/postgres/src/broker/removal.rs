@@ -1,6 +1,8 @@
-//! Purges and deletes topics and groups. A long backlog goes in parts, since one transaction has a time limit.
+//! Purges and deletes topics and groups. A long backlog goes in parts, since one transaction has a time
+//! limit.
 //!
-//! A deletion takes effect in its first transaction, which notes in the table `deletions` whose rows are left.
+//! A deletion takes effect in its first transaction, which notes in the table `deletions` whose rows are
+//! left.
 
 use quorate_messaging::Error;
 use quorate_messaging::settings::Retention;
@@ -77,8 +79,8 @@ async fn unlist(database: &Database, sql: &mut PgConnection, topic: &str, group:
     Ok(id)
 }
 
-/// Removes the rows of the groups and topics that were deleted under this topic name. It waits for the open transactions
-/// that have acknowledged one of their deliveries.
+/// Removes the rows of the groups and topics that were deleted under this topic name. It waits for the open
+/// transactions that have acknowledged one of their deliveries.
 pub(super) async fn finish_deletions(database: &Database, topic: &str) -> Result<()> {
     let pending = database.transact(Retry::Always, |scope| {
         Box::pin(async move {
@@ -110,7 +112,8 @@ pub(super) async fn finish_deletions(database: &Database, topic: &str) -> Result
 
 /// Removes the rows of the group or topic `owner`, and returns their number.
 ///
-/// The newest go first. A removal then releases no message that waits for its key, and new messages cannot prolong the call.
+/// The newest go first. A removal then releases no message that waits for its key, and new messages cannot
+/// prolong the call.
 async fn remove_in_parts(database: &Database, rows: Rows<'_>, owner: i32) -> Result<u64> {
     let statement = &rows.remove_part();
     let mut next = Some(i64::MAX);
@@ -136,8 +139,8 @@ async fn remove_in_parts(database: &Database, rows: Rows<'_>, owner: i32) -> Res
 }
 
 impl Rows<'_> {
-    /// A statement that removes the owner `$1`'s last rows up to the number `$2`. It returns their count, the next `$2`
-    /// and, for a backlog, whether the group still exists.
+    /// A statement that removes the owner `$1`'s last rows up to the number `$2`. It returns their count, the
+    /// next `$2` and, for a backlog, whether the group still exists.
     fn remove_part(self) -> String {
         let (table, owner, number) = match self {
             Self::Backlog { .. } | Self::Deliveries => ("deliveries", "group_id", "seq"),

@@ -49,7 +49,8 @@ struct Fetched {
     leases: Vec<Lease>,
     /// How long to wait for a signal before the next attempt.
     pause: Duration,
-    /// How much of that to wait in any case, if a signal was in vain. Each publish wakes all consumers, and most of them find nothing.
+    /// How much of that to wait in any case, if a signal was in vain. Each publish wakes all consumers, and
+    /// most of them find nothing.
     rest: Duration,
 }
 
@@ -69,7 +70,8 @@ impl PgSession {
         let known_room = room.load(Ordering::Relaxed);
         let after = (Instant::now() < cursor.rescan_at && known_room > 0).then_some(cursor.after);
         let wanted = if after.is_some() { max.min(known_room) } else { max };
-        // If the commit is in doubt, its leases run out. An ordered group's other consumers wait for this transaction.
+        // If the commit is in doubt, its leases run out. An ordered group's other consumers wait for this
+        // transaction.
         let usual = database.options(Retry::Always);
         let options = Options { idle_timeout: usual.idle_timeout.min(IDLE_TIMEOUT), ..usual };
         let attempt = database.try_transact(if self.0.is_ordered { options } else { usual }, |scope| {

@@ -69,7 +69,8 @@ impl Batched for Append {
     }
 }
 
-/// The numbering is a second transaction, which needs nothing from this process while it has the lock, and serves all processes at once.
+/// The numbering is a second transaction, which needs nothing from this process while it has the lock, and
+/// serves all processes at once.
 async fn store_and_number(
     database: &Database,
     calls: &[Append],
@@ -119,7 +120,8 @@ async fn store(database: &Database, sql: &mut PgConnection, calls: &[Append]) ->
     Ok((positions, head))
 }
 
-/// Stores commits without positions, in the order of their streams so that batches cannot deadlock. It has a row for each.
+/// Stores commits without positions, in the order of their streams so that batches cannot deadlock. It has a
+/// row for each.
 pub(super) fn statement(database: &Database, calls: &[Append], channel: Option<&str>) -> Query {
     let statement = "
         SELECT @.append(aggregate, id, expected, version, commit_id, body), number, CASE WHEN $7 IS NOT NULL THEN pg_notify($7, '0') END IS NULL

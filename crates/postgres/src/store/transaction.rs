@@ -20,7 +20,8 @@ impl Statements {
     }
 }
 
-/// Runs `work` on a store whose statements run on `sql`. It ends at the first that fails, which has aborted the transaction.
+/// Runs `work` on a store whose statements run on `sql`. It ends at the first that fails, which has aborted
+/// the transaction.
 pub(crate) async fn in_transaction<T, E: From<Error>, F: Future<Output = Result<T, E>>>(
     postgres: &Postgres,
     sql: &mut PgConnection,

@@ -22,10 +22,11 @@ pub(super) struct Admitted<'a> {
 }
 
 impl Cluster {
-    /// Reserves a service's name, and decides how the service starts. `is_stored` says whether it has data here.
+    /// Reserves a service's name, and decides how the service starts. `is_stored` says whether it has data
+    /// here.
     ///
-    /// A service that bootstraps where it once had data would serve an empty state in place of the lost one. In doubt, it may
-    /// therefore only join its peers.
+    /// A service that bootstraps where it once had data would serve an empty state in place of the lost one.
+    /// In doubt, it may therefore only join its peers.
     pub(super) async fn admit<'a>(
         &'a self,
         resources: &Resources,
@@ -103,7 +104,8 @@ impl Cluster {
         Ok(Admitted { slot, may_bootstrap: bootstrap_ban.is_none(), backup })
     }
 
-    /// Whether there is data that belongs to none of the started services. It may be the next one's, under another name.
+    /// Whether there is data that belongs to none of the started services. It may be the next one's, under
+    /// another name.
     fn has_unclaimed_data(&self, directory: &Directory, markers: &[Marker]) -> bool {
         let started = self.registry.layouts();
         let is_unclaimed =

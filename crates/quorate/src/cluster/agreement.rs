@@ -1,4 +1,5 @@
-//! Reports the settings on which the nodes differ, and keeps a stop from taking a small cluster's majority away.
+//! Reports the settings on which the nodes differ, and keeps a stop from taking a small cluster's majority
+//! away.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,7 +12,8 @@ use tokio::time::{Instant, sleep};
 
 use super::{Cluster, Handle, Replicated};
 
-/// A setting that must be the same on all nodes, and that another node has differently. See [`Cluster::disagreements`].
+/// A setting that must be the same on all nodes, and that another node has differently. See
+/// [`Cluster::disagreements`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Disagreement {
@@ -45,8 +47,8 @@ impl From<seed::Disagreement> for Disagreement {
 
 /// # Settings that differ between nodes
 impl Cluster {
-    /// The running nodes whose `size` differs from this node's. A service's leader compares itself with all nodes, and the
-    /// other nodes compare themselves with that leader.
+    /// The running nodes whose `size` differs from this node's. A service's leader compares itself with all
+    /// nodes, and the other nodes compare themselves with that leader.
     ///
     /// The node stays ready meanwhile, because a change of size passes through this state. Each
     /// difference is also logged, and counted in the gauge `quorate_raft_disagreements`.
@@ -80,7 +82,8 @@ impl Cluster {
         }
     }
 
-    /// Whether the other nodes could keep serving without this node, so that a stop should wait until that is safe.
+    /// Whether the other nodes could keep serving without this node, so that a stop should wait until that is
+    /// safe.
     pub(super) async fn can_outlast_stop(&self) -> bool {
         if self.config.size >= FAULT_TOLERANT_SIZE_MIN {
             return true;

@@ -44,10 +44,11 @@ type Upload = Arc<dyn Fn(Backup) -> BoxFuture<'static, TaskResult> + Send + Sync
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Backup {
-    /// Its time in UTC, its cluster's ID and its series, such as `20270103T160502.123Z-80c1f3a97b52e604-5d0c7a11`. Names sort by time.
+    /// Its time in UTC, its cluster's ID and its series, such as
+    /// `20270103T160502.123Z-80c1f3a97b52e604-5d0c7a11`. Names sort by time.
     pub name: String,
-    /// One file for each service, named `SERVICE.backup`, and then the [manifest](Backups::with_manifest) if there is one. The paths
-    /// are valid until the hook returns.
+    /// One file for each service, named `SERVICE.backup`, and then the [manifest](Backups::with_manifest) if
+    /// there is one. The paths are valid until the hook returns.
     pub files: Vec<PathBuf>,
 }
 
@@ -65,35 +66,38 @@ impl Backups {
         }
     }
 
-    /// Sets how many backups the directory keeps: at least 1. It needs room for one more, because the oldest backup is deleted only
-    /// after a new one has succeeded.
+    /// Sets how many backups the directory keeps: at least 1. It needs room for one more, because the oldest
+    /// backup is deleted only after a new one has succeeded.
     #[doc(alias = "retention")]
     pub fn keep(self, count: usize) -> Self {
         Self { keep: count, ..self }
     }
 
-    /// Cancels a backup that takes longer than `timeout` with its upload, and begins another, as [`Job::with_timeout`] does.
+    /// Cancels a backup that takes longer than `timeout` with its upload, and begins another, as
+    /// [`Job::with_timeout`] does.
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
     }
 
-    /// Leaves out the history of each key-value store, which can be much larger than its data. After a restore, earlier revisions
-    /// count as compacted.
+    /// Leaves out the history of each key-value store, which can be much larger than its data. After a
+    /// restore, earlier revisions count as compacted.
     pub fn without_history(self) -> Self {
         Self { history: History::Omitted, ..self }
     }
 
-    /// Adds the file `manifest.json` to each backup. It lists the other files, so that `quorate-admin verify` and `restore` notice
-    /// if a copy of the backup lacks one. It is off by default, because a program may take each file in the folder for a service's.
+    /// Adds the file `manifest.json` to each backup. It lists the other files, so that `quorate-admin verify`
+    /// and `restore` notice if a copy of the backup lacks one. It is off by default, because a program may
+    /// take each file in the folder for a service's.
     pub fn with_manifest(self) -> Self {
         Self { has_manifest: true, ..self }
     }
 
     /// Calls `upload` with each backup, for example to copy it to object storage.
     ///
-    /// A backup counts only once `upload` has succeeded. After a failure, the job takes a new backup and calls `upload` again.
-    /// `upload` is cancelled as any [job](quorate_kv::lock::job) is, so let it publish only complete copies. Set a
-    /// [timeout](Self::with_timeout), so that an upload that hangs does not stop all backups.
+    /// A backup counts only once `upload` has succeeded. After a failure, the job takes a new backup and
+    /// calls `upload` again. `upload` is cancelled as any [job](quorate_kv::lock::job) is, so let it publish
+    /// only complete copies. Set a [timeout](Self::with_timeout), so that an upload that hangs does not stop
+    /// all backups.
     pub fn with_upload<F>(self, upload: impl Fn(Backup) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = TaskResult> + Send + 'static,
@@ -118,7 +122,8 @@ impl fmt::Debug for Backups {
 /// # Scheduled backups
 impl Cluster {
     /// Backs up all services, as a [job](Self::start_job) in `store`. Call it once on each node, after the
-    /// services have started. The [manual](super::manual::embedding#schedule-backups) has an example with an upload.
+    /// services have started. The [manual](super::manual::embedding#schedule-backups) has an example with an
+    /// upload.
     ///
     /// ```
     /// use std::time::Duration;
@@ -134,7 +139,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// As for [`start_job`](Self::start_job). [`Error::Config`] also if this node already has a schedule whose runner has not stopped.
+    /// As for [`start_job`](Self::start_job). [`Error::Config`] also if this node already has a schedule
+    /// whose runner has not stopped.
     #[cfg_attr(docsrs, doc(cfg(feature = "kv-redb")))]
     pub fn schedule_backups(&self, store: &Kv, backups: Backups) -> Result<Runner, Error> {
         InvalidConfig::require(backups.keep > 0, "keep", backups.keep, "at least 1")?;
@@ -204,7 +210,8 @@ impl BackupTask {
 
     /// Writes and uploads a backup, and returns its name.
     async fn write(&self, run: &Run, folder: &Folder, mut attempts: Attempts) -> Result<String, BoxError> {
-        // This frees a full directory once the operator has lowered `keep`. The deletion after the backup reports any failure.
+        // This frees a full directory once the operator has lowered `keep`. The deletion after the backup
+        // reports any failure.
         let _ = folder.prune(self.settings.keep, self.clock.now(), None).await;
         let started = self.clock.now().max(SystemTime::UNIX_EPOCH);
         let mut draft = folder.begin(started).await?;
@@ -227,9 +234,11 @@ impl BackupTask {
         Ok(backup_name)
     }
 
-    /// Returns the random number that the backups of this store have in common, and chooses it for the first backup.
+    /// Returns the random number that the backups of this store have in common, and chooses it for the first
+    /// backup.
     ///
-    /// A restore keeps the number. A cluster that starts empty under the old name gets a new one, so it deletes no backup of the lost data.
+    /// A restore keeps the number. A cluster that starts empty under the old name gets a new one, so it
+    /// deletes no backup of the lost data.
     async fn series(&self, run: &Run) -> Result<u32, BoxError> {
         let stored = self.store.get(SERIES_KEY).await?;
         let parsed =

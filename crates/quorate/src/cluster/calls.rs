@@ -18,7 +18,8 @@ use super::{Cluster, Error};
 
 /// # Calls between nodes
 impl Cluster {
-    /// Answers [calls](Self::call) from all members, including this one, until the node stops. Clients with the `client_secret` cannot call.
+    /// Answers [calls](Self::call) from all members, including this one, until the node stops. Clients with
+    /// the `client_secret` cannot call.
     ///
     /// A node that stops gives its open calls 5 s to finish, and refuses further ones as not done.
     ///

@@ -15,7 +15,8 @@ use super::{Config, Error};
 
 /// Reaches a [`Cluster`](super::Cluster)'s services from a process that is no node. It connects on first use.
 ///
-/// The services' handles share its connections, follow the nodes to new addresses, and keep working after it is dropped.
+/// The services' handles share its connections, follow the nodes to new addresses, and keep working after it
+/// is dropped.
 #[derive(Clone)]
 pub struct Client {
     transport: Arc<dyn Transport>,
@@ -47,8 +48,9 @@ impl Client {
         Ok(Self::with_transport(Arc::new(endpoint), config.seed))
     }
 
-    /// Reads `QUORATE_CLUSTER_NAME`, `QUORATE_SEED_ADDRESS`, and `QUORATE_CLIENT_SECRET` or else `QUORATE_SECRET`.
-    /// `QUORATE_CLIENT_SECRET_FILE` and `QUORATE_SECRET_FILE` name files with those secrets.
+    /// Reads `QUORATE_CLUSTER_NAME`, `QUORATE_SEED_ADDRESS`, and `QUORATE_CLIENT_SECRET` or else
+    /// `QUORATE_SECRET`. `QUORATE_CLIENT_SECRET_FILE` and `QUORATE_SECRET_FILE` name files with those
+    /// secrets.
     ///
     /// # Errors
     ///
@@ -76,8 +78,8 @@ impl Client {
         self.raft::<quorate_kv::Store>(name).map(Into::into)
     }
 
-    /// The state machine with this name. If the nodes have none, its calls fail after their timeout, with an error that lists
-    /// a node's services.
+    /// The state machine with this name. If the nodes have none, its calls fail after their timeout, with an
+    /// error that lists a node's services.
     ///
     /// # Errors
     ///

@@ -42,61 +42,67 @@ use super::wall_clock::WallClock;
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Config {
-    /// The cluster's name, which no other deployment has: 1 to 253 ASCII letters, digits and `-_./:`. Required.
+    /// The cluster's name, which no other deployment has: 1 to 253 ASCII letters, digits and `-_./:`.
+    /// Required.
     pub name: String,
     /// The directory for all of this node's data. It is created if it is missing. Required.
     pub directory: PathBuf,
-    /// A name that resolves to **all** nodes, including those that are down, or their addresses separated by commas. Required.
-    /// If `listen` has port 0, an address with port 0 stands for this node.
+    /// A name that resolves to **all** nodes, including those that are down, or their addresses separated by
+    /// commas. Required. If `listen` has port 0, an address with port 0 stands for this node.
     pub seed: String,
-    /// The nodes' secret, of at least 32 random characters. During a rotation, it is a list separated by commas. Required,
-    /// except with a transport of your own.
+    /// The nodes' secret, of at least 32 random characters. During a rotation, it is a list separated by
+    /// commas. Required, except with a transport of your own.
     pub secret: String,
-    /// The secret of clients, in the same form. They can read and write, but neither administer nor pose as a node. Default none.
+    /// The secret of clients, in the same form. They can read and write, but neither administer nor pose as a
+    /// node. Default none.
     pub client_secret: Option<String>,
     /// The address to listen on. Port 0 selects a free port at each start. Default `0.0.0.0:7000`.
     pub listen: String,
-    /// The address at which peers reach this node. An IP address without a port gets that of `listen`. By default it is `listen`,
-    /// or the seed's address for this node if that is `0.0.0.0` or `[::]`.
+    /// The address at which peers reach this node. An IP address without a port gets that of `listen`. By
+    /// default it is `listen`, or the seed's address for this node if that is `0.0.0.0` or `[::]`.
     pub advertise: Option<String>,
     /// How many nodes a new cluster waits for, and how many vote: 1 to 15. Default 3.
     pub size: usize,
     /// This node's failure domain, of 1 to 255 bytes. Votes and replicas are spread over zones. Default none.
     pub zone: Option<String>,
-    /// Whether empty nodes may form a new service. Turn it off once all services exist, and a cluster that has lost all its disks
-    /// waits for a restore instead of starting empty. On by default.
+    /// Whether empty nodes may form a new service. Turn it off once all services exist, and a cluster that
+    /// has lost all its disks waits for a restore instead of starting empty. On by default.
     pub may_bootstrap: bool,
-    /// Whether this cluster is being restored, so that a service without restored data waits instead of starting empty. Set it on all
-    /// nodes, until the restore is complete. Off by default.
+    /// Whether this cluster is being restored, so that a service without restored data waits instead of
+    /// starting empty. Set it on all nodes, until the restore is complete. Off by default.
     pub await_restore: bool,
-    /// The services that this upgrade adds to a running cluster. One forms only once the last node has it, so it does not count in the
-    /// node's health and stop checks until it has formed. Default none.
+    /// The services that this upgrade adds to a running cluster. One forms only once the last node has it, so
+    /// it does not count in the node's health and stop checks until it has formed. Default none.
     pub adding: Vec<String>,
-    /// The services that the next upgrade removes, or brings back with their data. Where they run, they do not count in the node's
-    /// health and stop checks. It also takes the leaderless store's keyspaces that this release lacks, as after a rollback. Their
-    /// records stay on disk. Default none.
+    /// The services that the next upgrade removes, or brings back with their data. Where they run, they do
+    /// not count in the node's health and stop checks. It also takes the leaderless store's keyspaces that
+    /// this release lacks, as after a rollback. Their records stay on disk. Default none.
     pub removing: Vec<String>,
-    /// The ID of a lost node whose place this one takes. By default a new directory gets a new ID. No running node may have it.
+    /// The ID of a lost node whose place this one takes. By default a new directory gets a new ID. No running
+    /// node may have it.
     pub node: Option<NodeId>,
     /// The address for the [HTTP routes](super#routes), which need the feature `cluster-http`. Default none.
     pub http: Option<String>,
-    /// How long a stop waits for the application to drain and then until it is safe to stop: at most a day. Keep this plus
-    /// `stop_delay` 10 s below the time after which the supervisor kills the process. Default 20 s.
+    /// How long a stop waits for the application to drain and then until it is safe to stop: at most a day.
+    /// Keep this plus `stop_delay` 10 s below the time after which the supervisor kills the process. Default
+    /// 20 s.
     pub stop_timeout: Duration,
-    /// How long the application keeps accepting requests after SIGTERM while `/ready` fails, so that a load balancer notices
-    /// first: at most a day. `stop_timeout` starts after it. Default 0 s.
+    /// How long the application keeps accepting requests after SIGTERM while `/ready` fails, so that a load
+    /// balancer notices first: at most a day. `stop_timeout` starts after it. Default 0 s.
     pub stop_delay: Duration,
-    /// The longest usual round trip between two nodes: at most 1 s. Raft's timeouts follow from it, so a higher value also
-    /// makes a failover slower. An election starts after 10 to 20 round trips. Default 30 ms, and a lower value changes nothing.
+    /// The longest usual round trip between two nodes: at most 1 s. Raft's timeouts follow from it, so a
+    /// higher value also makes a failover slower. An election starts after 10 to 20 round trips. Default 30
+    /// ms, and a lower value changes nothing.
     #[doc(alias("RTT", "latency", "election timeout"))]
     pub round_trip: Duration,
     /// The cache of each key-value store, in bytes: at least 1 MiB. Default 256 MiB.
     pub cache_bytes: usize,
-    /// How many bytes of history each key-value store keeps, for watches and scans of earlier revisions. Each new leader sets
-    /// its own value. The default, `None`, leaves the store's limit as it is, which is 64 MiB in a new store.
+    /// How many bytes of history each key-value store keeps, for watches and scans of earlier revisions. Each
+    /// new leader sets its own value. The default, `None`, leaves the store's limit as it is, which is 64 MiB
+    /// in a new store.
     pub history_bytes: Option<u64>,
-    /// How long each key-value store keeps its history, within `history_bytes`: at least 1 s. The leader's value counts. By
-    /// default, only the size limits the history.
+    /// How long each key-value store keeps its history, within `history_bytes`: at least 1 s. The leader's
+    /// value counts. By default, only the size limits the history.
     #[doc(alias("retention", "auto compaction"))]
     pub history_age: Option<Duration>,
     /// Changes the settings of each Raft group, after `round_trip` has been applied. It cannot be loaded.
@@ -341,7 +347,8 @@ pub(super) fn port(field: &'static str, address: &str) -> Result<u16, InvalidCon
     }
 }
 
-/// A service's Raft group. `quorate-admin --service` derives the same. It has 48 bits, so it is below a sharded service's groups.
+/// A service's Raft group. `quorate-admin --service` derives the same. It has 48 bits, so it is below a
+/// sharded service's groups.
 pub(super) fn group_of(service: &str) -> Result<u64, InvalidConfig> {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
     let is_valid = (1..=64).contains(&service.len()) && service.bytes().all(is_allowed);

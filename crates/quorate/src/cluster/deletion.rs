@@ -12,11 +12,13 @@ use super::{Cluster, Error};
 
 /// # Deleting a service
 impl Cluster {
-    /// **Deletes** this node's data of a service that the program no longer starts, unless that is the sharded one. It does nothing if
-    /// there is none, so the call can stay in a program that never starts that service. Make it before the services start.
+    /// **Deletes** this node's data of a service that the program no longer starts, unless that is the
+    /// sharded one. It does nothing if there is none, so the call can stay in a program that never starts
+    /// that service. Make it before the services start.
     ///
-    /// After a recovery, use `quorate-admin rejoin-service` instead. If this process starts the service after it has deleted
-    /// data, the service joins its peers but does not start empty, unless it is in [`adding`](super::Config::adding).
+    /// After a recovery, use `quorate-admin rejoin-service` instead. If this process starts the service after
+    /// it has deleted data, the service joins its peers but does not start empty, unless it is in
+    /// [`adding`](super::Config::adding).
     ///
     /// # Cancel safety
     ///
@@ -24,8 +26,9 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for a name that is invalid or in use, or [`Error::Start`] if the disk fails. `Error::Config`
-    /// also if a recovery or restore has left the only copy on this node, unless the name is in [`removing`](super::Config::removing).
+    /// [`Error::Config`] for a name that is invalid or in use, or [`Error::Start`] if the disk fails.
+    /// `Error::Config` also if a recovery or restore has left the only copy on this node, unless the name is
+    /// in [`removing`](super::Config::removing).
     pub async fn delete_service(&self, name: &str) -> Result<(), Error> {
         let resources = self.resources().await?;
         let service = name.to_owned();

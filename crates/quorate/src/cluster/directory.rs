@@ -1,7 +1,7 @@
 //! A node's directory: its log, its ID, and the files of its services.
 //!
-//! The empty file `NAME.KIND.joined` records that a service has had data here. It outlasts the loss of that data. Until
-//! then, `NAME.pending` records that the service was allowed to start empty.
+//! The empty file `NAME.KIND.joined` records that a service has had data here. It outlasts the loss of that
+//! data. Until then, `NAME.pending` records that the service was allowed to start empty.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -52,8 +52,8 @@ impl Directory {
         })?;
         let mut groups_with_data = Vec::new();
         for group in log.groups() {
-            // The ranges of a sharded service are not read, because there can be thousands. A group that was not read counts as
-            // having data. If it is damaged, it reports that at its start, or heals.
+            // The ranges of a sharded service are not read, because there can be thousands. A group that was
+            // not read counts as having data. If it is damaged, it reports that at its start, or heals.
             let replica =
                 if group <= SHARDED_METADATA { Replica::read(log.group(group), false).ok() } else { None };
             if replica.as_ref().and_then(|replica| replica.name).is_some_and(|name| name != cluster) {
@@ -109,7 +109,8 @@ impl Directory {
         if self.path.join(ID_FILE).exists() { Ok(()) } else { write_id(&self.path, self.node) }
     }
 
-    /// Whether a recovery or restore has made this node the group's only voter, and no other node has got a vote since.
+    /// Whether a recovery or restore has made this node the group's only voter, and no other node has got a
+    /// vote since.
     pub(super) fn has_only_recovered_copy(&self, group: u64) -> bool {
         // A log that cannot be read must be deletable, or it would never heal.
         self.groups_with_data().contains(&group)
@@ -148,7 +149,8 @@ impl Directory {
 
 /// Returns the node's ID, and records it in `ID_FILE`.
 ///
-/// Raft's groups record the node's ID with a checksum. The file is for the leaderless store, whose node may have no group.
+/// Raft's groups record the node's ID with a checksum. The file is for the leaderless store, whose node may
+/// have no group.
 fn identify(path: &Path, log: &Log, configured: Option<NodeId>) -> Result<NodeId, BoxError> {
     let has_groups = !log.groups().is_empty();
     let recorded = match read_id(path) {

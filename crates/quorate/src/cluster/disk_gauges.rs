@@ -19,7 +19,8 @@ pub(super) fn spawn(node: NodeId, directory: PathBuf, lifecycle: Lifecycle) {
             let directory = directory.clone();
             // The last values stay while the volume cannot be read. The log's own check reports that failure.
             if let Ok(Some(volume)) = blocking(move || Volume::of(&directory)).await {
-                // They are looked up each time, because the program may install its recorder after the node's start.
+                // They are looked up each time, because the program may install its recorder after the node's
+                // start.
                 gauge!("quorate_cluster_disk_available_bytes", &labels).set(volume.available_bytes as f64);
                 gauge!("quorate_cluster_disk_size_bytes", &labels).set(volume.size_bytes as f64);
             }

@@ -7,7 +7,8 @@ use quorate_driver::handle::Stop;
 
 pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Why a [`Cluster`](super::Cluster), one of its services or a [`Client`](super::Client) did not start, or has stopped.
+/// Why a [`Cluster`](super::Cluster), one of its services or a [`Client`](super::Client) did not start, or
+/// has stopped.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -79,7 +80,8 @@ pub enum Error {
         /// The cause.
         source: BoxError,
     },
-    /// The removal of a node has not finished in time. Some services may have removed the node. Repeat the call.
+    /// The removal of a node has not finished in time. Some services may have removed the node. Repeat the
+    /// call.
     #[error("node {node} is not removed from the service `{service}` yet: {source}")]
     #[non_exhaustive]
     NotRemoved {

@@ -1,4 +1,5 @@
-//! What a node keeps for the application: its services' handles, its jobs, its call handlers and its rate limiters.
+//! What a node keeps for the application: its services' handles, its jobs, its call handlers and its rate
+//! limiters.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -16,12 +17,15 @@ use super::{Cluster, Error};
 
 /// # Leader and members
 ///
-/// Each Raft service has its own leader and its own list of members. These methods report on the first that the program has started
-/// with `kv`, `raft`, `state_machine` or `discovery`. For another service, ask its own handle.
+/// Each Raft service has its own leader and its own list of members. These methods report on the first that
+/// the program has started with `kv`, `raft`, `state_machine` or `discovery`. For another service, ask its
+/// own handle.
 impl Cluster {
-    /// The leader, as far as this node knows. It is `None` during an election, and without a running Raft service.
+    /// The leader, as far as this node knows. It is `None` during an election, and without a running Raft
+    /// service.
     ///
-    /// The answer can be out of date at once. For work that must run on one node, use a [job](super::manual::embedding#run-work-on-one-node).
+    /// The answer can be out of date at once. For work that must run on one node, use a
+    /// [job](super::manual::embedding#run-work-on-one-node).
     ///
     /// ```
     /// use quorate::Cluster;
@@ -35,8 +39,8 @@ impl Cluster {
         self.handles.first_group()?.leader()
     }
 
-    /// The members with their addresses and roles, as far as this node knows. It needs no leader. The list is empty until this node has
-    /// joined.
+    /// The members with their addresses and roles, as far as this node knows. It needs no leader. The list is
+    /// empty until this node has joined.
     ///
     /// ```
     /// use quorate::cluster::{Cluster, Error};

@@ -137,7 +137,8 @@ impl Routes {
         }
     }
 
-    /// Fails only if a service has stopped. A restart does not help a node that is unhealthy for another reason.
+    /// Fails only if a service has stopped. A restart does not help a node that is unhealthy for another
+    /// reason.
     fn liveness(&self) -> Result<(), Unhealthy> {
         match self.registry.health() {
             Err(why) if why.is_stopped() => Err(why),

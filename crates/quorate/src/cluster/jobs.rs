@@ -7,10 +7,12 @@ use super::{Cluster, Error};
 
 /// # Jobs
 impl Cluster {
-    /// Runs a [job](quorate_kv::lock::job) on one node at a time. Each node makes the same call, with the same store.
+    /// Runs a [job](quorate_kv::lock::job) on one node at a time. Each node makes the same call, with the
+    /// same store.
     ///
-    /// The node keeps the job running, so the result is needed only to observe it. When the node begins to stop, it cancels the task
-    /// and passes the job on at once. A failing job is logged and retried, and does not make the node unhealthy.
+    /// The node keeps the job running, so the result is needed only to observe it. When the node begins to
+    /// stop, it cancels the task and passes the job on at once. A failing job is logged and retried, and does
+    /// not make the node unhealthy.
     ///
     /// ```
     /// use std::time::Duration;

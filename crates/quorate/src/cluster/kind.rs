@@ -32,7 +32,8 @@ impl Kind {
     pub(super) const QUORUM: Self =
         Self { name: "quorum", uses_log: false, has_many_groups: false, naming: Naming::Files };
 
-    /// The kind that a marker names. That of a later release counts as one Raft group, which makes no exception.
+    /// The kind that a marker names. That of a later release counts as one Raft group, which makes no
+    /// exception.
     pub(super) fn named(name: &str) -> Self {
         let known = [Self::KV, Self::RAFT, Self::DISCOVERY, Self::SHARDED, Self::QUORUM];
         known.into_iter().find(|kind| kind.name == name).unwrap_or(Self::one_group("unknown"))

@@ -1,6 +1,8 @@
-//! The kinds of service. Each has one file, which starts the service and implements its [life cycle](super::service).
+//! The kinds of service. Each has one file, which starts the service and implements its
+//! [life cycle](super::service).
 
-// Rustdoc lists the methods of `Cluster` in the order of these modules. The blank lines keep rustfmt from sorting them.
+// Rustdoc lists the methods of `Cluster` in the order of these modules. The blank lines keep rustfmt from
+// sorting them.
 #[cfg(feature = "kv-redb")]
 mod kv;
 mod raft;

@@ -1,4 +1,5 @@
-//! How far a node's stop has come. The signal listener, the node's task, the routes and the application share it.
+//! How far a node's stop has come. The signal listener, the node's task, the routes and the application share
+//! it.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ pub(super) struct Lifecycle {
 #[derive(Clone, Copy, Default)]
 struct State {
     request: Option<Request>,
-    /// Whether the application has ended and the locks are released, so that the node no longer needs its peers.
+    /// Whether the application has ended and the locks are released, so that the node no longer needs its
+    /// peers.
     is_drained: bool,
     /// Whether the node is shutting its services down, or has done so.
     is_closing: bool,

@@ -6,7 +6,8 @@ use std::time::Duration;
 use super::Config;
 
 impl Config {
-    /// A cluster of one node, for development and tests. It listens on a free port of the loopback interface, with a random secret.
+    /// A cluster of one node, for development and tests. It listens on a free port of the loopback interface,
+    /// with a random secret.
     ///
     /// ```
     /// use quorate::cluster::{Cluster, Config};
@@ -20,13 +21,15 @@ impl Config {
     /// # Ok(cluster.stop().await?) }
     /// ```
     ///
-    /// The data lasts as long as the directory. The cluster's name is `local`, and the port and the secret change at each start. For a
-    /// [`Client`](super::Client), use [`Cluster::address`](super::Cluster::address) and a copy of [`secret`](Self::secret).
+    /// The data lasts as long as the directory. The cluster's name is `local`, and the port and the secret
+    /// change at each start. For a [`Client`](super::Client), use
+    /// [`Cluster::address`](super::Cluster::address) and a copy of [`secret`](Self::secret).
     ///
-    /// A new service starts empty wherever the program adds it, without an entry in [`adding`](Self::adding). So does a renamed one, and the
-    /// data under its old name stays.
+    /// A new service starts empty wherever the program adds it, without an entry in [`adding`](Self::adding).
+    /// So does a renamed one, and the data under its old name stays.
     ///
-    /// Its timeouts are very short, and it does not listen for an existing cluster before it forms its own, so do not build a deployment's config on this one.
+    /// Its timeouts are very short, and it does not listen for an existing cluster before it forms its own,
+    /// so do not build a deployment's config on this one.
     ///
     /// # Panics
     ///
@@ -40,7 +43,8 @@ impl Config {
         config
     }
 
-    /// Returns a new value for [`secret`](Self::secret) or [`client_secret`](Self::client_secret): 32 random bytes in hexadecimal.
+    /// Returns a new value for [`secret`](Self::secret) or [`client_secret`](Self::client_secret): 32 random
+    /// bytes in hexadecimal.
     ///
     /// # Panics
     ///

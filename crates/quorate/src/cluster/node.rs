@@ -26,11 +26,12 @@ use super::{Config, Error, Event, Status, calls, signals};
 
 /// This process's node of a cluster, with its services. The [manual](crate::cluster) has an example.
 ///
-/// It is healthy while all its services are and it is not stopping, and may stop if all of them may. [`Config::adding`] and [`Config::removing`]
-/// make exceptions. If one of them stops, it stops the others.
+/// It is healthy while all its services are and it is not stopping, and may stop if all of them may.
+/// [`Config::adding`] and [`Config::removing`] make exceptions. If one of them stops, it stops the others.
 ///
-/// Clones are cheap, and share the node. Dropping the last one stops the services too, so keep it as long as their handles are in use.
-/// A job or a call handler that holds a clone keeps the node running until it is stopped.
+/// Clones are cheap, and share the node. Dropping the last one stops the services too, so keep it as long as
+/// their handles are in use. A job or a call handler that holds a clone keeps the node running until it is
+/// stopped.
 ///
 /// # Services
 ///
@@ -46,8 +47,8 @@ use super::{Config, Error, Event, Status, calls, signals};
 /// | a service registry | `discovery` |
 ///
 /// All nodes must start the same services under the same names. A name has 1 to 64 lower-case ASCII letters,
-/// digits, `-` and `_`. It identifies the service's data, so neither it nor its kind can change. Dropping such
-/// a method's future stops what it started, which releases its files soon after.
+/// digits, `-` and `_`. It identifies the service's data, so neither it nor its kind can change. Dropping
+/// such a method's future stops what it started, which releases its files soon after.
 #[derive(Clone)]
 #[must_use = "the node and its services stop when this is dropped"]
 pub struct Cluster {
@@ -109,7 +110,8 @@ impl Cluster {
 
     /// Waits until the node is healthy, which may take until the other nodes have started. It is cancel safe.
     ///
-    /// The node logs what it waits for, through `tracing`. Await this inside [`run_until`](Self::run_until), and a signal ends the wait.
+    /// The node logs what it waits for, through `tracing`. Await this inside [`run_until`](Self::run_until),
+    /// and a signal ends the wait.
     ///
     /// ```
     /// use quorate::cluster::{Cluster, Error};
@@ -144,9 +146,10 @@ impl Cluster {
 
     /// Like [`start`](Self::start), on the transport that `connect` makes for this cluster and node.
     ///
-    /// The transport must support addresses and `dial`, as the [manual](super::manual::embedding#a-network-of-your-own) explains.
-    /// It authenticates its peers itself, so the config must have no secrets. `listen` and `advertise` are not used.
-    /// Shut the transport down after the node.
+    /// The transport must support addresses and `dial`, as the
+    /// [manual](super::manual::embedding#a-network-of-your-own) explains. It authenticates its peers itself,
+    /// so the config must have no secrets. `listen` and `advertise` are not used. Shut the transport down
+    /// after the node.
     ///
     /// ```
     /// use std::{convert::Infallible, sync::Arc};
@@ -167,7 +170,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// As for `start`. Also if `connect` fails, if its transport has other IDs, or if it lacks `dial` and the node has no data.
+    /// As for `start`. Also if `connect` fails, if its transport has other IDs, or if it lacks `dial` and the
+    /// node has no data.
     pub async fn start_with<F, E>(
         config: Config,
         connect: impl FnOnce(ClusterId, NodeId) -> F,
@@ -315,8 +319,8 @@ impl Cluster {
     }
 }
 
-/// Warns if an empty node's only address is its generated ID. The seed cannot list that address, so the node can join a
-/// cluster but cannot form one. It is not refused, because that cluster may start later.
+/// Warns if an empty node's only address is its generated ID. The seed cannot list that address, so the node
+/// can join a cluster but cannot form one. It is not refused, because that cluster may start later.
 fn warn_of_unlisted_id(transport: &dyn Transport, seed: &str) {
     // This is the documented address of a `ChannelTransport` that routes by node ID.
     let own_address = format!("channel:{}", transport.local().node);

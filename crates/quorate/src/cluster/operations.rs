@@ -18,13 +18,14 @@ use super::{Cluster, Error};
 /// [removed](super::Config::removing). A task fails with [`Error::Start`] if there is no other service.
 /// `quorate-admin` does the same from a shell.
 impl Cluster {
-    /// Removes a stopped node from all services. After `Ok`, its directory can be erased, and the next node can stop.
+    /// Removes a stopped node from all services. After `Ok`, its directory can be erased, and the next node
+    /// can stop.
     ///
-    /// At least [`size`](super::Config::size) nodes must remain. Without this call, the services remove a node that has been
-    /// silent for 5 minutes.
+    /// At least [`size`](super::Config::size) nodes must remain. Without this call, the services remove a
+    /// node that has been silent for 5 minutes.
     ///
-    /// The call can be repeated, so it succeeds for an ID that no service has. Check an ID that a person has typed, or use
-    /// `quorate-admin remove-node`, which says whether the node was a member.
+    /// The call can be repeated, so it succeeds for an ID that no service has. Check an ID that a person has
+    /// typed, or use `quorate-admin remove-node`, which says whether the node was a member.
     ///
     /// ```
     /// use std::time::Duration;
@@ -42,7 +43,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// [`Error::NotRemoved`] after `limit`, with what a service waits for. [`Error::Config`] for this node's own ID.
+    /// [`Error::NotRemoved`] after `limit`, with what a service waits for. [`Error::Config`] for this node's
+    /// own ID.
     #[doc(alias("decommission", "scale in"))]
     pub async fn remove_node(&self, node: NodeId, limit: Duration) -> Result<(), Error> {
         InvalidConfig::require(node != self.node_id(), "node", node, "another node, which has stopped")?;
@@ -54,11 +56,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Writes a backup of each service into `folder`, as `SERVICE.backup`. Each file has all writes that were acknowledged
-    /// before the call. The folder is created if it is missing. It also gets `manifest.json`, which lists the files.
+    /// Writes a backup of each service into `folder`, as `SERVICE.backup`. Each file has all writes that were
+    /// acknowledged before the call. The folder is created if it is missing. It also gets `manifest.json`,
+    /// which lists the files.
     ///
-    /// To restore the cluster, copy the folder into one node's empty directory under the name `restore`, and start all nodes
-    /// with [`await_restore`](super::Config::await_restore).
+    /// To restore the cluster, copy the folder into one node's empty directory under the name `restore`, and
+    /// start all nodes with [`await_restore`](super::Config::await_restore).
     ///
     /// # Cancel safety
     ///
@@ -81,11 +84,13 @@ impl Cluster {
         manifest.write(folder).await
     }
 
-    /// Reads all of this node's data now, and checks its checksums. The node keeps serving. It is cancel safe.
+    /// Reads all of this node's data now, and checks its checksums. The node keeps serving. It is cancel
+    /// safe.
     ///
     /// # Errors
     ///
-    /// [`Error::Log`] or [`Error::Task`], which name the damage. The latter also if a service has no majority.
+    /// [`Error::Log`] or [`Error::Task`], which name the damage. The latter also if a service has no
+    /// majority.
     #[doc(alias("scrub", "fsck"))]
     pub async fn verify(&self) -> Result<(), Error> {
         let log = self.resources().await?.directory.log.group(0);

@@ -17,16 +17,19 @@ impl Cluster {
     /// Returns a per-key rate limiter whose quota holds for all members together. `config` can be a
     /// [`Quota`](quorate_resilience::rate_limit::Quota).
     ///
-    /// Call it on each node, with the same name and quota, after a Raft service has started. The keys are spread over the members of the
-    /// first such service, where those in `removing` and then those in `adding` come last. They follow a change within a second. Until
-    /// this node has joined, it counts as the only member, so serve requests only once it is [`ready`](Self::ready).
+    /// Call it on each node, with the same name and quota, after a Raft service has started. The keys are
+    /// spread over the members of the first such service, where those in `removing` and then those in
+    /// `adding` come last. They follow a change within a second. Until this node has joined, it counts as the
+    /// only member, so serve requests only once it is [`ready`](Self::ready).
     ///
-    /// The call waits until the limiter has [fetched its buckets](Limiters::ready). A repeated call returns the same limiter. If you have
-    /// raised [`round_trip`](super::Config::round_trip), the limiter's `deadline` is at least three round trips.
+    /// The call waits until the limiter has [fetched its buckets](Limiters::ready). A repeated call returns
+    /// the same limiter. If you have raised [`round_trip`](super::Config::round_trip), the limiter's
+    /// `deadline` is at least three round trips.
     ///
-    /// A limiter stores nothing and is not a service, so it does not affect the node's health. A stopping node hands its buckets to the
-    /// other members and fetches them when it starts again, so a rolling deploy renews no quota. After the node has stopped, the limiter
-    /// admits this node's share of the quota. [`DistributedLimiter`] states the worst excess.
+    /// A limiter stores nothing and is not a service, so it does not affect the node's health. A stopping
+    /// node hands its buckets to the other members and fetches them when it starts again, so a rolling deploy
+    /// renews no quota. After the node has stopped, the limiter admits this node's share of the quota.
+    /// [`DistributedLimiter`] states the worst excess.
     ///
     /// ```
     /// use quorate::Cluster;
@@ -42,8 +45,9 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// [`Error::Members`] if no Raft service is running. [`Error::Config`] if a setting is out of range, or the name has another config.
-    /// [`Error::Start`] if the program has started its own `Limiters` on this node's transport.
+    /// [`Error::Members`] if no Raft service is running. [`Error::Config`] if a setting is out of range, or
+    /// the name has another config. [`Error::Start`] if the program has started its own `Limiters` on this
+    /// node's transport.
     #[cfg_attr(docsrs, doc(cfg(feature = "resilience-distributed")))]
     pub async fn rate_limiter(
         &self,
@@ -62,8 +66,9 @@ impl Cluster {
         Ok(limiter)
     }
 
-    /// Gives the limiters, if there are any, the current members, and waits until they have their buckets. Without this, a node that
-    /// has just become ready would count as the only member until the next poll, and admit a whole burst of its own.
+    /// Gives the limiters, if there are any, the current members, and waits until they have their buckets.
+    /// Without this, a node that has just become ready would count as the only member until the next poll,
+    /// and admit a whole burst of its own.
     pub(super) async fn update_rate_limit_members(&self) {
         let Some(limiters) = self.handles.lock().rate_limits.as_ref().map(|running| running.limiters.clone())
         else {
@@ -73,7 +78,8 @@ impl Cluster {
         limiters.ready().await;
     }
 
-    /// Makes the limiters follow the members of a service that has started, unless an earlier service is as suitable.
+    /// Makes the limiters follow the members of a service that has started, unless an earlier service is as
+    /// suitable.
     pub(super) fn offer_to_rate_limits(&self, service: &str, group: Arc<dyn Group>) {
         let stage = if self.config.adding.iter().any(|it| it == service) {
             Stage::Adding
@@ -136,7 +142,8 @@ pub(super) struct RateLimits {
 }
 
 impl RateLimits {
-    /// Waits until the limiters have handed their buckets over and released the transport, which must still be open.
+    /// Waits until the limiters have handed their buckets over and released the transport, which must still
+    /// be open.
     pub(super) async fn shutdown(&self) {
         self.task.shutdown().await;
     }

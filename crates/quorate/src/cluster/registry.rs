@@ -65,12 +65,14 @@ impl State {
         names.set(format!("its services are {}", quoted.join(", ")));
     }
 
-    /// Adds the likely cause to the problem of a service that has not formed, although others on this node have.
+    /// Adds the likely cause to the problem of a service that has not formed, although others on this node
+    /// have.
     fn explain(&self, entry: &Entry, problem: &str) -> String {
         if entry.has_formed() || entry.admission.is_stored {
             return problem.to_owned();
         }
-        // On a first start or a new disk, all services are new to the node, and none of them has been added by an upgrade.
+        // On a first start or a new disk, all services are new to the node, and none of them has been added
+        // by an upgrade.
         let is_on_used_node = self.entries.values().any(|other| other.admission.is_stored);
         let is_unannounced = entry.is_required() && is_on_used_node;
         match entry.admission.bootstrap_ban {
@@ -131,7 +133,8 @@ impl Entry {
         self.is_marked || self.service.as_ref().is_some_and(|it| it.has_formed())
     }
 
-    /// Whether it counts in the node's health and stop checks. During a rolling upgrade that adds or removes it, too few nodes run it.
+    /// Whether it counts in the node's health and stop checks. During a rolling upgrade that adds or removes
+    /// it, too few nodes run it.
     fn is_required(&self) -> bool {
         !self.admission.is_removed && (!self.admission.is_added || self.has_formed())
     }
@@ -158,7 +161,8 @@ impl Registry {
         Ok(Slot { registry: self, name, companions: Vec::new() })
     }
 
-    /// Has the transport's answer to a client of an unknown service list the services. The clients of the `expected` groups keep trying.
+    /// Has the transport's answer to a client of an unknown service list the services. The clients of the
+    /// `expected` groups keep trying.
     pub(super) fn name_services_on(&self, transport: &Arc<dyn Transport>, expected: Vec<u64>) {
         let mut state = self.lock();
         if state.names.is_none() && !state.is_closed {
@@ -200,7 +204,8 @@ impl Registry {
         self.lock().stored.remove(name);
     }
 
-    /// The stored services that the program has not started. It may be about to, because it starts one service at a time.
+    /// The stored services that the program has not started. It may be about to, because it starts one
+    /// service at a time.
     pub(super) fn unstarted(&self) -> BTreeMap<String, Kind> {
         let state = self.lock();
         let runs_under_another_name = |kind: Kind| {
@@ -318,7 +323,8 @@ impl Registry {
         Err(UnsafeToStop::new(format!("{name}: {}", reasons.join("; "))))
     }
 
-    /// Lets the services finish their clients' calls, shuts them down, admits no further one, and returns their reasons.
+    /// Lets the services finish their clients' calls, shuts them down, admits no further one, and returns
+    /// their reasons.
     pub(super) async fn close(&self) -> BTreeMap<String, Stop> {
         self.lock().is_closed = true;
         let entries = self.lock().entries.clone();

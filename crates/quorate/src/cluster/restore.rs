@@ -1,7 +1,7 @@
 //! The backups that an operator has put into a node's directory, for a restore.
 //!
-//! `restore/NAME.backup` becomes `NAME.restoring` before the service stores anything, and `NAME.restored` afterwards. So a
-//! restore resumes after a crash, runs only once, and deletes no backup.
+//! `restore/NAME.backup` becomes `NAME.restoring` before the service stores anything, and `NAME.restored`
+//! afterwards. So a restore resumes after a crash, runs only once, and deletes no backup.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,8 @@ use super::Error;
 /// A backup that a service must restore before it serves.
 pub(super) struct StagedBackup {
     path: PathBuf,
-    /// Whether an earlier process has begun the restore. Any data of the service on this node is then from this backup.
+    /// Whether an earlier process has begun the restore. Any data of the service on this node is then from
+    /// this backup.
     pub(super) is_resumed: bool,
 }
 

@@ -7,7 +7,8 @@ use quorate_core::InvalidConfig;
 use super::settings::read_text;
 use super::{Config, Error};
 
-/// Reads the secret of `field` from the file `name`, which starts at `folder`. Several secrets may be on separate lines.
+/// Reads the secret of `field` from the file `name`, which starts at `folder`. Several secrets may be on
+/// separate lines.
 pub(super) fn read(field: &str, folder: &Path, name: &str) -> Result<String, Error> {
     let path = folder.join(name);
     // `Error::File` shows the name, which may be the secret itself in the wrong setting.

@@ -16,8 +16,8 @@ use super::error::BoxError;
 /// Three duties need no call, so the method that starts a kind sets them up:
 ///
 /// - It restores the backup that [admission](super::admission::Admitted) has found in the directory.
-/// - The service gives the place of a lost member to a new node, and never gives up an acknowledged write for that. If it
-///   cannot proceed, its health names the cause and the command.
+/// - The service gives the place of a lost member to a new node, and never gives up an acknowledged write for
+///   that. If it cannot proceed, its health names the cause and the command.
 /// - The service's voters or replicas follow [`size`](super::Config::size).
 #[async_trait]
 pub(super) trait Service: Send + Sync {
@@ -43,26 +43,27 @@ pub(super) trait Service: Send + Sync {
         Vec::new()
     }
 
-    /// Whether the other nodes could serve without this node, at the latest after a [hand-over](Self::hand_over).
-    /// If no service says so, a stop does not wait.
+    /// Whether the other nodes could serve without this node, at the latest after a
+    /// [hand-over](Self::hand_over). If no service says so, a stop does not wait.
     async fn can_outlast_stop(&self) -> bool;
 
-    /// Gives a vote or data to the other nodes, if they cannot do without this node otherwise. A planned stop repeats the
-    /// call while [`reserve_stop`](Self::reserve_stop) refuses, so a failure is only logged.
+    /// Gives a vote or data to the other nodes, if they cannot do without this node otherwise. A planned stop
+    /// repeats the call while [`reserve_stop`](Self::reserve_stop) refuses, so a failure is only logged.
     async fn hand_over(&self);
 
     /// As [`Replicated::reserve_stop`](super::Replicated::reserve_stop).
     async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop>;
 
-    /// Turns further calls of other processes away as not done, and waits until the accepted calls are answered. The
-    /// node limits the wait, and then calls [`shutdown`](Self::shutdown).
+    /// Turns further calls of other processes away as not done, and waits until the accepted calls are
+    /// answered. The node limits the wait, and then calls [`shutdown`](Self::shutdown).
     async fn drain(&self);
 
     async fn shutdown(&self) -> Stop;
 
-    /// Removes a stopped node from the service, and returns once the service has all its copies without that node. It
-    /// succeeds if the node is no member. It fails and changes nothing if the node is running, or if fewer than `size` members
-    /// would remain. The caller limits the wait, and may repeat the call after an error.
+    /// Removes a stopped node from the service, and returns once the service has all its copies without that
+    /// node. It succeeds if the node is no member. It fails and changes nothing if the node is running, or if
+    /// fewer than `size` members would remain. The caller limits the wait, and may repeat the call after an
+    /// error.
     async fn remove_member(&self, node: NodeId) -> Result<(), BoxError>;
 
     /// Writes the whole service to one new file, with each write that was acknowledged before the call.
@@ -71,7 +72,8 @@ pub(super) trait Service: Send + Sync {
     /// Reads the files that the service has beside the node's log, and checks their checksums.
     async fn verify(&self) -> Result<(), BoxError>;
 
-    /// Returns the disk space that this node's part no longer needs. A kind that only reuses its space does nothing.
+    /// Returns the disk space that this node's part no longer needs. A kind that only reuses its space does
+    /// nothing.
     async fn reclaim_space(&self) -> Result<(), BoxError> {
         Ok(())
     }

@@ -43,17 +43,19 @@ const VARIABLES: [(&str, &str); 21] = [
 impl Config {
     /// Reads the [environment variables](super#settings). Loading does not check the ranges; a start does.
     ///
-    /// `QUORATE_SECRET_FILE` and `QUORATE_CLIENT_SECRET_FILE` name files with the secrets. A variable that starts with
-    /// `QUORATE_` and is not a setting is logged as a warning.
+    /// `QUORATE_SECRET_FILE` and `QUORATE_CLIENT_SECRET_FILE` name files with the secrets. A variable that
+    /// starts with `QUORATE_` and is not a setting is logged as a warning.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] names a field whose value has the wrong form. [`Error::File`] if a secret's file cannot be read.
+    /// [`Error::Config`] names a field whose value has the wrong form. [`Error::File`] if a secret's file
+    /// cannot be read.
     pub fn from_env() -> Result<Self, Error> {
         Self::empty().with_env()
     }
 
-    /// Replaces the fields whose environment variable is set and not empty, for example to keep the secret out of a file.
+    /// Replaces the fields whose environment variable is set and not empty, for example to keep the secret
+    /// out of a file.
     ///
     /// # Errors
     ///
@@ -66,8 +68,8 @@ impl Config {
         Ok(self)
     }
 
-    /// Reads a TOML file in UTF-8 or UTF-16. The fields `secret_file` and `client_secret_file` name files with the secrets.
-    /// A relative path starts at the TOML file's folder.
+    /// Reads a TOML file in UTF-8 or UTF-16. The fields `secret_file` and `client_secret_file` name files
+    /// with the secrets. A relative path starts at the TOML file's folder.
     ///
     /// # Errors
     ///

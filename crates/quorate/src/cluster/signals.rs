@@ -11,7 +11,8 @@ use tokio::signal::unix::{self, SignalKind};
 use super::Error;
 use super::lifecycle::{Lifecycle, Urgency};
 
-/// Listens from its first use on, because a handler takes a signal's default action away from the whole process.
+/// Listens from its first use on, because a handler takes a signal's default action away from the whole
+/// process.
 #[derive(Default)]
 pub(super) struct Listener(OnceLock<Result<Option<Task>, String>>);
 

@@ -23,10 +23,12 @@ use super::{Cluster, Error};
 
 /// # Status of the whole cluster
 impl Cluster {
-    /// Asks all nodes for their state, and returns the [status of the cluster](super::manual::status) as JSON.
+    /// Asks all nodes for their state, and returns the [status of the cluster](super::manual::status) as
+    /// JSON.
     ///
-    /// It is the document of the route `/status` and of `quorate-admin status --json`, and needs no leader. All callers on a node share
-    /// one survey a second, so a call can wait for a second, and for a few more if a node does not answer. It is cancel safe.
+    /// It is the document of the route `/status` and of `quorate-admin status --json`, and needs no leader.
+    /// All callers on a node share one survey a second, so a call can wait for a second, and for a few more
+    /// if a node does not answer. It is cancel safe.
     ///
     /// ```
     /// use quorate::cluster::{Cluster, Error};

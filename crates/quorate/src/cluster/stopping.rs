@@ -19,11 +19,11 @@ use super::{Cluster, Error};
 ///
 /// The [manual](super::manual::embedding#stop-with-the-application) lists the steps of a stop.
 impl Cluster {
-    /// Serves until a signal or a failure, and returns once the node has stopped. If your program serves requests of its own, use
-    /// [`run_until`](Self::run_until), which lets them finish.
+    /// Serves until a signal or a failure, and returns once the node has stopped. If your program serves
+    /// requests of its own, use [`run_until`](Self::run_until), which lets them finish.
     ///
-    /// After SIGTERM it [stops](Self::stop) the node when that is safe. SIGINT, or a second signal, ends that wait. A signal that came
-    /// after a call of [`stopping`](Self::stopping) counts too.
+    /// After SIGTERM it [stops](Self::stop) the node when that is safe. SIGINT, or a second signal, ends that
+    /// wait. A signal that came after a call of [`stopping`](Self::stopping) counts too.
     ///
     /// ```
     /// use quorate::cluster::{Cluster, Error};
@@ -38,20 +38,24 @@ impl Cluster {
     ///
     /// # Cancel safety
     ///
-    /// A shutdown that has begun continues. The two signals still make the node unready, and do not end the process.
+    /// A shutdown that has begun continues. The two signals still make the node unready, and do not end the
+    /// process.
     ///
     /// # Errors
     ///
-    /// [`Error::Stopped`] if a service has failed, for example on a full disk. Exit then, so that a supervisor restarts the process.
+    /// [`Error::Stopped`] if a service has failed, for example on a full disk. Exit then, so that a
+    /// supervisor restarts the process.
     pub async fn run(&self) -> Result<(), Error> {
         self.signals.start(&self.lifecycle)?;
         self.lifecycle.draining().await;
         self.leave().await
     }
 
-    /// Serves until `application` has ended, then [stops](Self::stop) the node, and returns the application's result.
+    /// Serves until `application` has ended, then [stops](Self::stop) the node, and returns the application's
+    /// result.
     ///
-    /// The application should end soon after [`stopping`](Self::stopping). It can use all services until it has ended.
+    /// The application should end soon after [`stopping`](Self::stopping). It can use all services until it
+    /// has ended.
     ///
     /// ```no_run
     /// # async fn serve(_: impl Future<Output = ()>) -> std::io::Result<()> { Ok(()) }
@@ -68,7 +72,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// As for `run`. [`Error::NotDrained`] if the application was dropped, after [`stop_timeout`](super::Config::stop_timeout) or a second signal.
+    /// As for `run`. [`Error::NotDrained`] if the application was dropped, after
+    /// [`stop_timeout`](super::Config::stop_timeout) or a second signal.
     #[doc(alias("SIGTERM", "graceful shutdown", "drain"))]
     pub async fn run_until<F: IntoFuture>(&self, application: F) -> Result<F::Output, Error> {
         self.signals.start(&self.lifecycle)?;
@@ -82,11 +87,13 @@ impl Cluster {
         output
     }
 
-    /// Returns a future that completes when the application should drain: after SIGTERM and [`stop_delay`](super::Config::stop_delay),
-    /// after SIGINT, or when the node stops for another reason. Pass it to your server's graceful shutdown.
+    /// Returns a future that completes when the application should drain: after SIGTERM and
+    /// [`stop_delay`](super::Config::stop_delay), after SIGINT, or when the node stops for another reason.
+    /// Pass it to your server's graceful shutdown.
     ///
-    /// From this call on, SIGTERM and SIGINT no longer end the process, so pass the server to [`run_until`](Self::run_until).
-    /// [`run`](Self::run) does not wait for the server, so it is only suitable after the server has ended.
+    /// From this call on, SIGTERM and SIGINT no longer end the process, so pass the server to
+    /// [`run_until`](Self::run_until). [`run`](Self::run) does not wait for the server, so it is only
+    /// suitable after the server has ended.
     ///
     /// # Panics
     ///
@@ -99,11 +106,13 @@ impl Cluster {
         async move { lifecycle.draining().await }
     }
 
-    /// Stops the node when that is safe. It installs no signal handler, so it suits a program that handles signals itself.
+    /// Stops the node when that is safe. It installs no signal handler, so it suits a program that handles
+    /// signals itself.
     ///
-    /// The node becomes unready, and hands its jobs over. It keeps replicating until the other nodes can do without it, or until all
-    /// members that it reaches are stopping too, but at most for [`stop_timeout`](super::Config::stop_timeout). A cluster of one or two
-    /// voters without a spare does not wait. The node then hands its leaderships over. To stop without that wait, use [`Handle::shutdown`].
+    /// The node becomes unready, and hands its jobs over. It keeps replicating until the other nodes can do
+    /// without it, or until all members that it reaches are stopping too, but at most for
+    /// [`stop_timeout`](super::Config::stop_timeout). A cluster of one or two voters without a spare does not
+    /// wait. The node then hands its leaderships over. To stop without that wait, use [`Handle::shutdown`].
     ///
     /// ```
     /// use quorate::cluster::{Cluster, Error};
@@ -215,7 +224,8 @@ pub(super) fn answer_peers(transport: &dyn Transport, lifecycle: Lifecycle) -> O
     registered.inspect_err(|error| tracing::warn!(%error, "cannot tell the peers when this node stops")).ok()
 }
 
-/// Asks whether a node is stopping and no longer needs its peers. The request is empty, and the response is the byte 0 or 1.
+/// Asks whether a node is stopping and no longer needs its peers. The request is empty, and the response is
+/// the byte 0 or 1.
 const IS_DRAINED: Rpc<(), bool> =
     Rpc::new(ProtocolId::new(0x0061)).on_lane(Lane::Control).within(Duration::from_secs(1));
 const ASK_INTERVAL: Duration = Duration::from_millis(100);

@@ -57,7 +57,8 @@ impl Supervisor {
         self.handles.release_locks().await;
         self.lifecycle.set_drained();
         self.write_markers().await;
-        // The services hand their leaderships over, and the rate limiters their buckets, so the endpoint outlasts them.
+        // The services hand their leaderships over, and the rate limiters their buckets, so the endpoint
+        // outlasts them.
         let mut stops = self.registry.close().await;
         self.handles.clear().await;
         let stopped = |(name, stop): (&String, &Stop)| ServiceStatus {

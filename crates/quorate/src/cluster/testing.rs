@@ -26,8 +26,8 @@ use super::{Client, Cluster, Config, Error, Handle};
 /// Nodes in one process, which a test can stop, upgrade, isolate, replace, add and remove.
 /// Each runs your application, of type `A`.
 ///
-/// The nodes use an in-memory network and a temporary directory, and install no signal handlers. They are numbered from 0. On Tokio's
-/// paused clock, elections, leases and times to live take no real time.
+/// The nodes use an in-memory network and a temporary directory, and install no signal handlers. They are
+/// numbered from 0. On Tokio's paused clock, elections, leases and times to live take no real time.
 ///
 /// ```
 /// use quorate::cluster::{Cluster, TestCluster};
@@ -47,8 +47,8 @@ use super::{Client, Cluster, Config, Error, Handle};
 ///
 /// # Panics
 ///
-/// A method panics if it is given a number that no node has. [`app`](Self::app) and [`node`](Self::node) also panic for a stopped node,
-/// and a method that starts a node for a removed one.
+/// A method panics if it is given a number that no node has. [`app`](Self::app) and [`node`](Self::node) also
+/// panic for a stopped node, and a method that starts a node for a removed one.
 pub struct TestCluster<A> {
     nodes: Vec<TestNode<A>>,
     network: Network,
@@ -78,13 +78,15 @@ struct Running<A> {
 }
 
 impl<A: 'static> TestCluster<A> {
-    /// Starts `count` nodes, calls `start_app` on each, and waits until all are [ready](Self::ready). Up to 15 of them vote.
+    /// Starts `count` nodes, calls `start_app` on each, and waits until all are [ready](Self::ready). Up to
+    /// 15 of them vote.
     ///
     /// `start_app` starts the services and jobs, as your `main` does. It is called again at each restart.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for a `count` of 0, and [`Error::Start`] with the error of `start_app`, or as for `ready`.
+    /// [`Error::Config`] for a `count` of 0, and [`Error::Start`] with the error of `start_app`, or as for
+    /// `ready`.
     pub async fn start<E: Into<BoxError>>(
         count: usize,
         start_app: impl AsyncFn(&Cluster) -> Result<A, E> + 'static,
@@ -176,7 +178,8 @@ impl<A: 'static> TestCluster<A> {
         Ok(())
     }
 
-    /// Waits until a healthy node is the [leader](Cluster::leader) for most running nodes, and returns its number.
+    /// Waits until a healthy node is the [leader](Cluster::leader) for most running nodes, and returns its
+    /// number.
     ///
     /// A leader that was just isolated still counts, until the other nodes have noticed.
     ///
@@ -196,7 +199,8 @@ impl<A: 'static> TestCluster<A> {
         .await
     }
 
-    /// Stops a node, even if the others need it. It first hands its jobs and leaderships over. A stopped node stays stopped.
+    /// Stops a node, even if the others need it. It first hands its jobs and leaderships over. A stopped node
+    /// stays stopped.
     pub async fn stop(&mut self, number: usize) {
         if let Some(Running { app, cluster, mut disconnect }) = self.nodes[number].running.take() {
             drop(app);
@@ -207,13 +211,15 @@ impl<A: 'static> TestCluster<A> {
         }
     }
 
-    /// Stops a node without a word to its peers, so its locks stay taken for their time to live. Its files keep all that it has written.
+    /// Stops a node without a word to its peers, so its locks stay taken for their time to live. Its files
+    /// keep all that it has written.
     pub async fn crash(&mut self, number: usize) {
         self.network.memory.crash(self.nodes[number].id);
         self.stop(number).await;
     }
 
-    /// Starts a node again on its directory, and [stops](Self::stop) it first if it runs. It does not wait until the node is ready.
+    /// Starts a node again on its directory, and [stops](Self::stop) it first if it runs. It does not wait
+    /// until the node is ready.
     ///
     /// # Errors
     ///
@@ -224,7 +230,8 @@ impl<A: 'static> TestCluster<A> {
         Ok(())
     }
 
-    /// Starts all stopped nodes at the same time, as after a stop of the whole cluster. It does not wait until they are ready.
+    /// Starts all stopped nodes at the same time, as after a stop of the whole cluster. It does not wait
+    /// until they are ready.
     ///
     /// # Errors
     ///
@@ -240,7 +247,8 @@ impl<A: 'static> TestCluster<A> {
         Ok(())
     }
 
-    /// Cuts a node off from the other nodes, including later ones, and from the existing clients, until [`heal`](Self::heal).
+    /// Cuts a node off from the other nodes, including later ones, and from the existing clients, until
+    /// [`heal`](Self::heal).
     #[doc(alias = "partition")]
     pub fn isolate(&self, number: usize) {
         self.network.isolate(self.nodes[number].id);
@@ -251,7 +259,8 @@ impl<A: 'static> TestCluster<A> {
         self.network.heal();
     }
 
-    /// Stops all nodes, and then deletes their directories. Dropping the cluster does the same without waiting for the nodes.
+    /// Stops all nodes, and then deletes their directories. Dropping the cluster does the same without
+    /// waiting for the nodes.
     pub async fn shutdown(self) {
         join_all(self.clusters().map(|(_, cluster)| cluster.shutdown())).await;
     }

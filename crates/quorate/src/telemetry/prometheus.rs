@@ -21,7 +21,8 @@ pub(crate) fn render(recorder: &PrometheusHandle) -> String {
 
 const HINT: &str = "# For series that are recorded with `metrics` 0.25, call `quorate::telemetry::forward_from_metrics_0_25`.\n";
 
-/// The other distributions stay summaries. Their quantile series are released, and a name can have only one type.
+/// The other distributions stay summaries. Their quantile series are released, and a name can have only one
+/// type.
 const WITH_BUCKETS: [&str; 2] =
     ["quorate_raft_commit_duration_seconds", "quorate_raft_sync_duration_seconds"];
 const BUCKETS_SECONDS: [f64; 16] =

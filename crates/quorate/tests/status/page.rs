@@ -1,4 +1,5 @@
-//! The status page in headless Chromium, on nodes that listen on loopback. Set `QUORATE_SCREENSHOTS` to a folder to get pictures.
+//! The status page in headless Chromium, on nodes that listen on loopback. Set `QUORATE_SCREENSHOTS` to a
+//! folder to get pictures.
 
 #![expect(clippy::unwrap_used, reason = "a test helper panics as its test would")]
 
@@ -28,7 +29,8 @@ use tokio::process::Command;
 use super::until;
 use crate::fixture::{Counter, Counters, soon};
 
-/// Loses each large message once the nodes have sent their allowance, so that a snapshot's transfer stands still.
+/// Loses each large message once the nodes have sent their allowance, so that a snapshot's transfer stands
+/// still.
 struct Metered {
     inner: Endpoint,
     allowance: Arc<AtomicUsize>,

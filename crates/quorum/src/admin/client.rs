@@ -19,7 +19,8 @@ use crate::types::config::Seed;
 use crate::types::procedure::{Completed, MemberChange};
 use crate::types::view::{Member, View};
 
-/// Administers a store whose nodes run a [`Server`](super::Server). The [module's page](super) has an example.
+/// Administers a store whose nodes run a [`Server`](super::Server). The [module's page](super) has an
+/// example.
 ///
 /// Each call looks for a member behind the seed, and sends its requests through that node.
 #[derive(Clone)]
@@ -50,13 +51,15 @@ impl Admin {
         Self { transport, seed: Seed::new(seed, 1).addresses, protocol: ADMIN_PROTOCOL, timeout: TIMEOUT }
     }
 
-    /// Sets how long a call looks for a node. Default: 10 s; at most a day. It does not limit the work itself.
+    /// Sets how long a call looks for a node. Default: 10 s; at most a day. It does not limit the work
+    /// itself.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout: timeout.min(TIMEOUT_MAX), ..self }
     }
 
-    /// Sets the protocol ID, for servers that were started [with another](super::Server::start_with_protocol).
+    /// Sets the protocol ID, for servers that were started
+    /// [with another](super::Server::start_with_protocol).
     #[must_use]
     pub fn with_protocol(self, protocol: ProtocolId) -> Self {
         Self { protocol, ..self }
@@ -71,7 +74,8 @@ impl Admin {
         Ok(self.contact().await?.status().await)
     }
 
-    /// Runs [`Store::change_members`](crate::Store::change_members) on a member, with the same guarantees and cancel safety.
+    /// Runs [`Store::change_members`](crate::Store::change_members) on a member, with the same guarantees and
+    /// cancel safety.
     ///
     /// # Errors
     ///
@@ -90,8 +94,9 @@ impl Admin {
         self.run(Request::Repair).await
     }
 
-    /// Downloads and verifies a backup of each member, while the store keeps serving. The directory must be new or empty, and
-    /// gets a file `node-ID.backup` for each. [`restore`](quorate_storage::backup::restore) loads one file for its node.
+    /// Downloads and verifies a backup of each member, while the store keeps serving. The directory must be
+    /// new or empty, and gets a file `node-ID.backup` for each. [`restore`](quorate_storage::backup::restore)
+    /// loads one file for its node.
     ///
     /// # Cancel safety
     ///
@@ -99,14 +104,16 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// [`AdminError::IncompleteBackup`] if a member is down or has not caught up; the other members' files stay.
-    /// [`AdminError::Failed`] during a membership change, and [`AdminError::File`] if the directory cannot be used.
+    /// [`AdminError::IncompleteBackup`] if a member is down or has not caught up; the other members' files
+    /// stay. [`AdminError::Failed`] during a membership change, and [`AdminError::File`] if the directory
+    /// cannot be used.
     pub async fn backup(&self, directory: impl AsRef<Path>) -> Result<Vec<BackupFile>, AdminError> {
         backup::download_all(&self.contact().await?, directory.as_ref()).await
     }
 
-    /// Downloads and verifies one new file with the whole store, which one node makes as in `Store::backup_whole_store`. It works while a
-    /// member is down. [`BackupInfo::read_whole_store`] verifies the file again later.
+    /// Downloads and verifies one new file with the whole store, which one node makes as in
+    /// `Store::backup_whole_store`. It works while a member is down. [`BackupInfo::read_whole_store`]
+    /// verifies the file again later.
     ///
     /// # Cancel safety
     ///
@@ -114,7 +121,8 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// [`AdminError::Failed`] if the file exists or cannot be written, if a key has no quorum, or if the node runs release 0.1.4.
+    /// [`AdminError::Failed`] if the file exists or cannot be written, if a key has no quorum, or if the node
+    /// runs release 0.1.4.
     pub async fn backup_whole_store(&self, file: impl AsRef<Path>) -> Result<BackupInfo, AdminError> {
         backup::download_whole_store(&self.contact().await?, file.as_ref()).await
     }

@@ -94,7 +94,8 @@ impl Downloads {
     }
 }
 
-/// Answers the requests for parts in order. When it returns, the backup's next write fails, which ends its thread.
+/// Answers the requests for parts in order. When it returns, the backup's next write fails, which ends its
+/// thread.
 async fn send_parts(
     backup: JoinHandle<Result<(), BackupError>>,
     mut parts: mpsc::Receiver<Bytes>,

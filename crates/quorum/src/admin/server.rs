@@ -18,8 +18,8 @@ use crate::types::procedure::{Completed, ProcedureError};
 
 /// Lets an [`Admin`](super::Admin) and `quorate-admin quorum` administer this node. Start one on each node.
 ///
-/// It serves until it is dropped, and holds a clone of the [`Store`] until then. On a transport without credentials, each
-/// process that can connect may remove nodes and download all data.
+/// It serves until it is dropped, and holds a clone of the [`Store`] until then. On a transport without
+/// credentials, each process that can connect may remove nodes and download all data.
 ///
 /// ```
 /// use std::{error::Error, sync::Arc};

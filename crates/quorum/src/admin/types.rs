@@ -94,7 +94,8 @@ pub enum AdminError {
     #[error("{reason}")]
     #[non_exhaustive]
     Failed {
-        /// What went wrong, such as a [`ProcedureError`](crate::procedure::ProcedureError) or a missing access level.
+        /// What went wrong, such as a [`ProcedureError`](crate::procedure::ProcedureError) or a missing
+        /// access level.
         reason: String,
         /// Whether it may have taken effect.
         outcome: Outcome,

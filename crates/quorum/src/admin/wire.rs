@@ -1,7 +1,7 @@
 //! The calls between an operator's client and a node. Integers are little-endian.
 //!
-//! A request is the version, the node that it is for, a kind and that kind's fields. A response is the version, a kind and its
-//! fields. Later versions may append fields to a response.
+//! A request is the version, the node that it is for, a kind and that kind's fields. A response is the
+//! version, a kind and its fields. Later versions may append fields to a response.
 
 #[cfg(test)]
 mod frozen;

@@ -1,7 +1,8 @@
 //! Shares the application's hint log with backups.
 //!
-//! A restore puts hints into the storage, whichever log they came from. They are replayed from there, ahead of the
-//! log's own. Moving them to the log would let the hints of a wrong backup outlive the storage that it was restored to.
+//! A restore puts hints into the storage, whichever log they came from. They are replayed from there, ahead
+//! of the log's own. Moving them to the log would let the hints of a wrong backup outlive the storage that it
+//! was restored to.
 
 #[cfg(feature = "backup")]
 mod export;
@@ -36,7 +37,8 @@ struct Inner {
     indexes: BTreeMap<NodeId, Range<u64>>,
 }
 
-/// A target's hints in the storage. They take the indexes from `first` on, and shift those of the log by `count`.
+/// A target's hints in the storage. They take the indexes from `first` on, and shift those of the log by
+/// `count`.
 #[derive(Clone, Copy, Default)]
 struct Prefix {
     first: u64,
@@ -45,8 +47,8 @@ struct Prefix {
     stored_first: u64,
 }
 
-/// Returns a node's hint log, and a reference for backups unless all its hints are in the storage. Pass `storage` only
-/// if the application leaves the hints' keyspace free.
+/// Returns a node's hint log, and a reference for backups unless all its hints are in the storage. Pass
+/// `storage` only if the application leaves the hints' keyspace free.
 pub(crate) fn open(
     log: Option<Box<dyn HintLog>>,
     storage: Option<SharedStorage>,

@@ -19,7 +19,8 @@ pub(crate) struct HintsInStorage {
     storage: SharedStorage,
     /// The first index and the end of each target's hints.
     indexes: BTreeMap<NodeId, (u64, u64)>,
-    /// The hints since the last flush, by target and index. They share one write, which is a transaction in a database.
+    /// The hints since the last flush, by target and index. They share one write, which is a transaction in a
+    /// database.
     unwritten: BTreeMap<(NodeId, u64), Bytes>,
 }
 

@@ -12,8 +12,8 @@ use super::{HintLog, KeptHint};
 
 /// Durable hints in a write-ahead log, with one stream per target replica. Pass it to `Builder::hints`.
 ///
-/// `Store::backup` includes them. Give a restored node a new, empty directory: the restored hints are in its storage.
-/// A node does not start on hints that were stored under another `ClusterId`.
+/// `Store::backup` includes them. Give a restored node a new, empty directory: the restored hints are in its
+/// storage. A node does not start on hints that were stored under another `ClusterId`.
 ///
 /// ```
 /// # let directory = tempfile::tempdir()?;

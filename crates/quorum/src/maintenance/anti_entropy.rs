@@ -1,16 +1,20 @@
-//! Anti-entropy (Dynamo, section 4.7): replicas compare their records in the background, and exchange those that differ.
+//! Anti-entropy (Dynamo, section 4.7): replicas compare their records in the background, and exchange those
+//! that differ.
 //!
-//! It repairs what hinted handoff and read repair miss. Dynamo compares Merkle trees. Here, each version of a key is an item of a
-//! set, and two replicas [`reconcile`](quorate_storage::reconcile) their sets with coded symbols. The traffic of a comparison grows with
-//! the number of differences, and not with the number of keys.
+//! It repairs what hinted handoff and read repair miss. Dynamo compares Merkle trees. Here, each version of a
+//! key is an item of a set, and two replicas [`reconcile`](quorate_storage::reconcile) their sets with coded
+//! symbols. The traffic of a comparison grows with the number of differences, and not with the number of
+//! keys.
 //!
-//! 1. A node keeps one [`Summary`] for each replica set that it belongs to, and queues each write for it ([`AntiEntropy::changed`]).
-//! 2. It starts a [`session`] with each peer of each replica set in turn ([`AntiEntropy::wake`]). The session finds the items that
-//!    only one side has.
-//! 3. Each side sends the records of those items through its [`push`] queue, as ordinary writes. The receiver merges them, so neither
-//!    side needs to know which version is the newer one.
+//! 1. A node keeps one [`Summary`] for each replica set that it belongs to, and queues each write for it
+//!    ([`AntiEntropy::changed`]).
+//! 2. It starts a [`session`] with each peer of each replica set in turn ([`AntiEntropy::wake`]). The session
+//!    finds the items that only one side has.
+//! 3. Each side sends the records of those items through its [`push`] queue, as ordinary writes. The receiver
+//!    merges them, so neither side needs to know which version is the newer one.
 //!
-//! Only current members that have caught up take part. The others get a [state transfer](crate::maintenance::state_transfer).
+//! Only current members that have caught up take part. The others get a
+//! [state transfer](crate::maintenance::state_transfer).
 
 mod push;
 mod session;
@@ -93,7 +97,8 @@ impl AntiEntropy {
         self.is_enabled = true;
     }
 
-    /// Queues a change. Summaries are updated when a session needs them, so repeated writes of a key cost one update.
+    /// Queues a change. Summaries are updated when a session needs them, so repeated writes of a key cost one
+    /// update.
     pub(crate) fn changed(&mut self, cx: &Ctx, key: &Key, before: Option<u128>, after: Option<u128>) {
         if cx.config.anti_entropy.is_none() || before == after {
             return;
@@ -218,8 +223,8 @@ impl AntiEntropy {
                 following = Some(pair);
             }
         }
-        // Each pair compares once per interval, and its nodes take turns to start. Both must, because an empty replica
-        // does not know that there is something to compare.
+        // Each pair compares once per interval, and its nodes take turns to start. Both must, because an
+        // empty replica does not know that there is something to compare.
         self.next = cx.now + (2 * every / count.max(1)).max(Duration::from_millis(1));
         let Some((set, peer)) = following.or(first).map(|(set, peer)| (set.clone(), peer)) else { return };
         self.last = Some((set.clone(), peer));

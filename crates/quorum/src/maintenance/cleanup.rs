@@ -1,7 +1,8 @@
 //! Finds the records that can shrink: expired values, and sets, maps and counters with many writers.
 //!
-//! A replica starts a background read, which writes the smaller record back. A compaction needs all replicas, so it is left to the
-//! key's first one. An expired value is due on each replica in turn, and the first tombstone cancels the later turns.
+//! A replica starts a background read, which writes the smaller record back. A compaction needs all replicas,
+//! so it is left to the key's first one. An expired value is due on each replica in turn, and the first
+//! tombstone cancels the later turns.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Membership changes and repairs, each as one call that runs to its end.
 //!
-//! A procedure stores nothing. In each step it polls the nodes, compares the current view with its goal, and proposes
-//! what is missing. It can therefore be repeated on any node, and several can run at once.
+//! A procedure stores nothing. In each step it polls the nodes, compares the current view with its goal, and
+//! proposes what is missing. It can therefore be repeated on any node, and several can run at once.
 
 pub(crate) mod autopilot;
 mod change;
@@ -343,6 +343,7 @@ fn unfit(peers: &Peers) -> impl Iterator<Item = (NodeId, &'static str)> {
 /// The token of the polls that no operator has asked for.
 const AUTOMATIC: u64 = 0;
 const RUNNING_MAX: usize = 64;
-/// In resend intervals: how long an answer shows that a node is up, and how long a procedure waits without progress.
+/// In resend intervals: how long an answer shows that a node is up, and how long a procedure waits without
+/// progress.
 const ALIVE_INTERVALS: u32 = 10;
 const STALL_INTERVALS: u32 = 600;

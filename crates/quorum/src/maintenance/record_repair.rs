@@ -1,7 +1,8 @@
 //! Refetches records that are corrupt, or that this node timestamped while its clock was wrong.
 //!
-//! An operation may still count an acknowledgement or a promise of the lost record, and have yet to reach the other
-//! replicas. The repair therefore waits until such operations have timed out, or until the epoch changes.
+//! An operation may still count an acknowledgement or a promise of the lost record, and have yet to reach the
+//! other replicas. The repair therefore waits until such operations have timed out, or until the epoch
+//! changes.
 
 use std::collections::BTreeSet;
 

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use quorate_core::Time;
 use quorate_storage::Key;
 
-/// Keys that do not fit are not remembered. The [sweep](crate::maintenance::sweep) finds them in the storage when they are due.
+/// Keys that do not fit are not remembered. The [sweep](crate::maintenance::sweep) finds them in the storage
+/// when they are due.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Schedule {
     keys: BTreeMap<Key, Time>,

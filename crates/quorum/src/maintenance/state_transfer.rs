@@ -1,14 +1,14 @@
 //! State transfer: a new or wiped node pulls its keys from the other members.
 //!
-//! It pulls from enough members to intersect every quorum, so it gets each write that a quorum acknowledged in the old
-//! epoch. A source registers the new store ID or adopts the new view before answering, and then acknowledges nothing in
-//! the old epoch.
+//! It pulls from enough members to intersect every quorum, so it gets each write that a quorum acknowledged
+//! in the old epoch. A source registers the new store ID or adopts the new view before answering, and then
+//! acknowledges nothing in the old epoch.
 //!
-//! It also pulls from all other members that answer, because a write at level ONE may be on just one. A forsaken
-//! member answers with what it has, so only a silent one costs data.
+//! It also pulls from all other members that answer, because a write at level ONE may be on just one. A
+//! forsaken member answers with what it has, so only a silent one costs data.
 //!
-//! The first source that has a key sends its record, and the others send digests. This file starts and ends a transfer, [`receiver`]
-//! pulls its pages, and [`source`] serves them.
+//! The first source that has a key sends its record, and the others send digests. This file starts and ends a
+//! transfer, [`receiver`] pulls its pages, and [`source`] serves them.
 
 mod checkpoint;
 mod lost;
@@ -57,7 +57,8 @@ pub(crate) struct StateTransfer {
 pub(crate) enum Mode {
     /// The node fetches and stores the keys that it lacks.
     Pull,
-    /// Nothing is stored: a pull only shows that its source has caught up, before this node erases its records.
+    /// Nothing is stored: a pull only shows that its source has caught up, before this node erases its
+    /// records.
     Probe,
     /// This node has caught up already, and merges the records of other replicas into its own.
     Merge,
@@ -84,7 +85,8 @@ impl StateTransfer {
         self.active.is_some()
     }
 
-    /// The sources that the active transfer waits for. A merge counts only if `merges`, and not if it follows a restore.
+    /// The sources that the active transfer waits for. A merge counts only if `merges`, and not if it follows
+    /// a restore.
     pub(crate) fn unfinished_sources(&self, cx: &Ctx, merges: bool) -> Vec<NodeId> {
         let counts =
             |transfer: &&Transfer| transfer.mode != Mode::Merge || (merges && !transfer.is_after_restore);
@@ -115,19 +117,21 @@ impl StateTransfer {
             return;
         }
         let replicas = usize::from(cx.view.replicas).min(cx.view.members.len());
-        // A node that replicates all keys may lack a quorum write, which matters only if the quorums get smaller.
+        // A node that replicates all keys may lack a quorum write, which matters only if the quorums get
+        // smaller.
         let next_replicas = cx.view.next.as_ref().map_or(0, Vec::len).min(cx.next_replicas().into());
         let has_all =
             !is_lost && cx.is_member() && cx.view.members.len() == replicas && next_replicas >= replicas;
         let cursor = |node| self.recovered.as_ref().and_then(|checkpoint| checkpoint.cursor(cx, node));
-        // If the replica sets shrink, no new replica may be there to find this node's corrupt records. It reads them itself.
+        // If the replica sets shrink, no new replica may be there to find this node's corrupt records. It
+        // reads them itself.
         let checks_itself = !is_lost && next_replicas < replicas;
         let is_source = |node: &NodeId| (*node != this || checks_itself) && !has_all;
         let others = cx.view.members.iter().map(|member| member.node).filter(is_source);
         let sources = others.map(|node| (node, cursor(node).unwrap_or_default())).collect();
         let is_bootstrap = cx.standing.is_bootstrapping && is_lost;
-        // An acknowledged write is on a majority of its replicas, so skipping fewer sources than that cannot miss it. If this
-        // node has lost its store, the write may be left on one node fewer.
+        // An acknowledged write is on a majority of its replicas, so skipping fewer sources than that cannot
+        // miss it. If this node has lost its store, the write may be left on one node fewer.
         let spare = (replicas / 2).saturating_sub(is_lost.into());
         let local =
             local_replicas(cx).map(|(zone, count)| (zone, (count / 2).saturating_sub(is_lost.into())));
@@ -265,7 +269,8 @@ impl StateTransfer {
         });
     }
 
-    /// Counts a finished job of the replica, and stores a checkpoint if one is due. Ignores a job of an earlier transfer.
+    /// Counts a finished job of the replica, and stores a checkpoint if one is due. Ignores a job of an
+    /// earlier transfer.
     fn job_finished(&mut self, cx: &mut Ctx, id: u64, note_result: impl FnOnce(&mut Transfer, &mut Ctx)) {
         let Some(transfer) = self.active.as_mut().filter(|transfer| transfer.id == id) else { return };
         note_result(transfer, cx);
@@ -281,7 +286,8 @@ impl StateTransfer {
         }
     }
 
-    /// The new standing is durable. If the cluster has changed since, reverts it. Returns whether nothing is left to pull.
+    /// The new standing is durable. If the cluster has changed since, reverts it. Returns whether nothing is
+    /// left to pull.
     pub(crate) fn finish(&mut self, cx: &mut Ctx, epoch: Epoch) -> bool {
         if self.active.take_if(|transfer| epoch == cx.epoch && transfer.is_done).is_none() {
             cx.write_standing();

@@ -1,7 +1,8 @@
 //! Scans the storage at startup and when this node's key assignment changes.
 //!
-//! It deletes the keys that the node no longer replicates. They must be gone before it replicates them again, because
-//! their tombstones may have been purged meanwhile. It also builds the anti-entropy summaries and the tombstone queue.
+//! It deletes the keys that the node no longer replicates. They must be gone before it replicates them again,
+//! because their tombstones may have been purged meanwhile. It also builds the anti-entropy summaries and the
+//! tombstone queue.
 
 mod handover;
 mod offers;

@@ -1,7 +1,8 @@
-//! Reads the storage page by page, for the tombstones, cleanups and corrupt records that the queues in memory had no room for.
+//! Reads the storage page by page, for the tombstones, cleanups and corrupt records that the queues in memory
+//! had no room for.
 //!
-//! It waits until the work of each page has started, so memory stays bounded. Unlike the storage scan, it leaves the
-//! anti-entropy summaries and membership changes alone.
+//! It waits until the work of each page has started, so memory stays bounded. Unlike the storage scan, it
+//! leaves the anti-entropy summaries and membership changes alone.
 
 use bytes::Bytes;
 use quorate_core::Time;

@@ -1,11 +1,11 @@
 //! Purges a tombstone after the grace period, once all replicas confirm that they hold it.
 //!
-//! After [`tombstones_after`](crate::Config::tombstones_after), the key's first replica reads all copies. If they are
-//! identical, each replica purges its own unless it has changed. Hints and messages that held the old value have
-//! expired by then.
+//! After [`tombstones_after`](crate::Config::tombstones_after), the key's first replica reads all copies. If
+//! they are identical, each replica purges its own unless it has changed. Hints and messages that held the
+//! old value have expired by then.
 //!
-//! A replica also vetoes the purge until it has held the tombstone for half the grace period. Any copy of a storage
-//! that is younger than that therefore holds no value whose tombstone is gone.
+//! A replica also vetoes the purge until it has held the tombstone for half the grace period. Any copy of a
+//! storage that is younger than that therefore holds no value whose tombstone is gone.
 
 use std::time::Duration;
 

@@ -1,8 +1,11 @@
-//! The stored list of keyspaces, with their names. It lets an error name a keyspace that the program no longer has.
+//! The stored list of keyspaces, with their names. It lets an error name a keyspace that the program no
+//! longer has.
 //!
-//! The entry is a list. Each item is the keyspace's ID (4 bytes), its mode (1 byte) and its name, which is empty if unknown.
+//! The entry is a list. Each item is the keyspace's ID (4 bytes), its mode (1 byte) and its name, which is
+//! empty if unknown.
 //!
-//! It is the only metadata entry in a backup of a whole store. Restored storage that has it and no view therefore holds all keys.
+//! It is the only metadata entry in a backup of a whole store. Restored storage that has it and no view
+//! therefore holds all keys.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_storage::error::WireError;
@@ -76,7 +79,8 @@ impl Catalog {
 
 #[cfg(feature = "driver")]
 impl super::Node {
-    /// Replaces the `stored` entry, if the keyspaces have changed and any has a name. Call it before the first input.
+    /// Replaces the `stored` entry, if the keyspaces have changed and any has a name. Call it before the
+    /// first input.
     pub(crate) fn store_catalog(&mut self, stored: &Catalog) {
         let catalog = Catalog::of(&self.cx.config);
         if catalog != *stored && catalog.0.iter().any(|listed| !listed.name.is_empty()) {

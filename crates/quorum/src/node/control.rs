@@ -11,7 +11,8 @@ use crate::types::envelope::control::{Control, Report};
 use crate::types::message::Epoch;
 
 impl Node {
-    /// Tells the node the [length of its hint queue](crate::hints::Shelf::len). Call it about as often as [`Shelf::due`](crate::hints::Shelf::due).
+    /// Tells the node the [length of its hint queue](crate::hints::Shelf::len). Call it about as often as
+    /// [`Shelf::due`](crate::hints::Shelf::due).
     pub fn report_hints(&mut self, queued: usize) {
         self.handoff.set_queued(queued);
     }
@@ -51,7 +52,8 @@ impl Node {
             Control::View(value) => self.view_received(from, value),
             Control::Seek(address) => {
                 peers.addresses.learn(cx, from, &address);
-                // A restored cluster also waits for its members, but an empty one must not pass for complete there.
+                // A restored cluster also waits for its members, but an empty one must not pass for complete
+                // there.
                 let is_forming = cx.standing.is_bootstrapping
                     && peers.origin == Default::default()
                     && cx.layout.used().is_empty();

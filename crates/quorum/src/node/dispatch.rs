@@ -71,8 +71,8 @@ impl Node {
 
     /// Routes the coordinator's effects and releases the queued messages.
     ///
-    /// A release can add a hello or ping that describes the node. To keep those in order, call this before using
-    /// `peers` directly, and before changing the view, roster or standing.
+    /// A release can add a hello or ping that describes the node. To keep those in order, call this before
+    /// using `peers` directly, and before changing the view, roster or standing.
     pub(super) fn flush(&mut self) {
         while let Some(effect) = self.coordinator.pop_effect() {
             match effect {

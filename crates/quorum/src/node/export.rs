@@ -15,8 +15,8 @@ pub(crate) struct Contents {
 }
 
 impl Node {
-    /// The configured keyspaces, except those that so many members lack that a key could have no quorum. Such a keyspace is
-    /// being added or retired, and cannot be used.
+    /// The configured keyspaces, except those that so many members lack that a key could have no quorum. Such
+    /// a keyspace is being added or retired, and cannot be used.
     pub(crate) fn backup_contents(&self) -> Contents {
         let members = &self.cx.view.members;
         let replicas = members.len().min(self.cx.view.replicas.into());
@@ -29,7 +29,8 @@ impl Node {
         Contents { catalog, time: self.cx.clock.time(self.cx.now) }
     }
 
-    /// Starts a read of a key's whole record. Its result is an [`Output::Reply`](crate::types::io::Output::Reply).
+    /// Starts a read of a key's whole record. Its result is an
+    /// [`Output::Reply`](crate::types::io::Output::Reply).
     pub(crate) fn export(&mut self, now: Time, id: OperationId, key: Key) {
         self.cx.now = self.cx.now.max(now);
         self.dirty = true;

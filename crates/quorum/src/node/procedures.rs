@@ -12,8 +12,8 @@ use crate::types::procedure::{Completed, Procedure, ProcedureError, ProcedureId}
 impl Node {
     /// Starts a procedure. Its result appears in [`finished_procedures`](Self::finished_procedures).
     ///
-    /// Read the [`deadline`](quorate_core::Core::deadline) again afterwards. A removal ends only once the removed node's
-    /// driver has called [`report_hints`](Self::report_hints).
+    /// Read the [`deadline`](quorate_core::Core::deadline) again afterwards. A removal ends only once the
+    /// removed node's driver has called [`report_hints`](Self::report_hints).
     pub fn start_procedure(&mut self, now: Time, procedure: Procedure) -> ProcedureId {
         self.cx.now = self.cx.now.max(now);
         self.procedures.start(&mut self.cx, procedure)
@@ -30,16 +30,18 @@ impl Node {
         }
     }
 
-    /// Has the node keep the store at `size` members and `replicas` replicas. It is only for `quorate::Cluster`.
+    /// Has the node keep the store at `size` members and `replicas` replicas. It is only for
+    /// `quorate::Cluster`.
     #[doc(hidden)]
     pub fn start_autopilot(&mut self, member: crate::types::view::Member, size: usize, replicas: u8) {
         self.procedures.autopilot = Some(Autopilot::new(&self.cx, member, size, replicas));
     }
 
-    /// Decides, after a view change, whether a node that adds itself goes on doing so. The arguments say whether the
-    /// previous view listed the node, and whether the node had yet to catch up in it.
+    /// Decides, after a view change, whether a node that adds itself goes on doing so. The arguments say
+    /// whether the previous view listed the node, and whether the node had yet to catch up in it.
     ///
-    /// It tries again if the members have dropped it while it was away. If it was there to see it, an operator has removed it.
+    /// It tries again if the members have dropped it while it was away. If it was there to see it, an
+    /// operator has removed it.
     pub(super) fn follow_join(&mut self, was_listed: bool, was_transferring: bool) {
         let cx = &mut self.cx;
         let is_dropped = was_listed && cx.view.member(cx.config.node).is_none();

@@ -96,7 +96,8 @@ impl Node {
         }
     }
 
-    /// Handles a peer's registration of its store. A new store starts a new epoch, in which the old one's answers do not count.
+    /// Handles a peer's registration of its store. A new store starts a new epoch, in which the old one's
+    /// answers do not count.
     pub(super) fn registered(&mut self, from: NodeId, epoch: Epoch, generation: u32, store: StoreId) {
         if !roster::check_registration(&mut self.cx, from, epoch, generation) {
             return;
@@ -134,8 +135,8 @@ impl Node {
             Some(registered) => self.rejoin_if_replaced(from, registered),
             None => {}
         }
-        // Two nodes that each lack an entry of the other would refuse each other forever. The answer includes all their
-        // entries, so it is not answered in turn.
+        // Two nodes that each lack an entry of the other would refuse each other forever. The answer includes
+        // all their entries, so it is not answered in turn.
         if self.cx.roster.is_news_to(theirs) {
             self.cx.send_roster(from);
         }
@@ -178,8 +179,8 @@ impl Node {
         }
     }
 
-    /// Registers as a new generation and catches up, because a later state of this node has made promises that this
-    /// storage lacks.
+    /// Registers as a new generation and catches up, because a later state of this node has made promises
+    /// that this storage lacks.
     pub(super) fn rejoin(&mut self, after: u32) {
         let cx = &mut self.cx;
         let forsaken = cx.open_loss();

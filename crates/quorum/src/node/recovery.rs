@@ -3,12 +3,12 @@
 //! [`Node::new`] has these phases:
 //!
 //! 1. It decodes the [entries](states), and checks the configuration against them as they were stored.
-//! 2. It drops what a restored backup cannot vouch for, and takes a new actor ID after a crash. Components copy those values, so this
-//!    precedes them.
+//! 2. It drops what a restored backup cannot vouch for, and takes a new actor ID after a crash. Components
+//!    copy those values, so this precedes them.
 //! 3. It builds the context and the components, still without a view.
 //! 4. It adopts the first view as it would any later one, which starts the state transfer if one is due.
-//! 5. It rewrites the entries, with what the earlier phases have changed. The start is one batch, so a crash cannot leave a restore half
-//!    handled, or a dot under an actor ID that was not stored.
+//! 5. It rewrites the entries, with what the earlier phases have changed. The start is one batch, so a crash
+//!    cannot leave a restore half handled, or a dot under an actor ID that was not stored.
 
 mod states;
 
@@ -65,7 +65,8 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// Fails if the configuration is invalid or contradicts the recovered state, or that state cannot be decoded.
+    /// Fails if the configuration is invalid or contradicts the recovered state, or that state cannot be
+    /// decoded.
     pub fn new(
         config: Config,
         recovered: Recovered,
@@ -135,7 +136,8 @@ impl Node {
         }
     }
 
-    /// Only new storage adopts the configured view. Otherwise that view is submitted like any later one, and is ignored if it is old.
+    /// Only new storage adopts the configured view. Otherwise that view is submitted like any later one, and
+    /// is ignored if it is old.
     fn adopt_first_view(
         &mut self,
         stored: Option<StoredViews>,
@@ -147,7 +149,8 @@ impl Node {
             return self.take_whole_backup(recovered);
         };
         self.adopt(stored.current, Origin::Stored);
-        // The stored placements are those of the stored view, so they are compared before another view is submitted.
+        // The stored placements are those of the stored view, so they are compared before another view is
+        // submitted.
         self.cx.layout.check(&stored.layout)?;
         if let Some(pending) = stored.pending {
             self.submit_view(pending);
@@ -156,7 +159,8 @@ impl Node {
         Ok(())
     }
 
-    /// Starts on a restored backup of a whole store. The node is like one that bootstraps alone, except that it has records.
+    /// Starts on a restored backup of a whole store. The node is like one that bootstraps alone, except that
+    /// it has records.
     fn take_whole_backup(&mut self, recovered: &Recovered) -> Result<(), ConfigError> {
         if !catalog::is_whole_backup(recovered) {
             return Ok(());
@@ -192,7 +196,8 @@ impl Node {
         self.replica.write_counters(cx);
     }
 
-    /// Stores what the restore has dropped. A node that returns to a cluster then catches up, because its backup is out of date.
+    /// Stores what the restore has dropped. A node that returns to a cluster then catches up, because its
+    /// backup is out of date.
     fn finish_restore(&mut self, startup: Startup) {
         self.cx.outbox.write(restored::handled());
         for name in [STATE_LOSSES, STATE_ADDRESSES] {
@@ -233,13 +238,15 @@ fn begin_incarnation(
     let has_run_before = states.standing.is_some();
     let has_crashed = has_run_before && !states.has_stopped_cleanly();
     if has_crashed {
-        // Other replicas may hold the dots, tags and ballots of the lost commits, so the node continues under a new ID.
+        // Other replicas may hold the dots, tags and ballots of the lost commits, so the node continues under
+        // a new ID.
         states.counters.next_incarnation(boot);
     }
     Startup { boot, store: recovered.store, is_restored, is_incomplete, has_run_before, has_crashed }
 }
 
-/// Builds the context, and takes its parts out of `states`. Its view has epoch zero, which each real view follows.
+/// Builds the context, and takes its parts out of `states`. Its view has epoch zero, which each real view
+/// follows.
 fn build_context(config: Config, states: &mut States, startup: Startup, seed: u64, now: Time) -> Ctx {
     let Startup { boot, store, .. } = startup;
     let start = if startup.is_incomplete { Start::Join } else { config.start };

@@ -11,10 +11,12 @@ use crate::types::level::Level;
 use crate::types::view::Member;
 
 impl Node {
-    /// Tells the node which peers have passed the driver's last probe. An idle node has no other sign that a peer is down.
+    /// Tells the node which peers have passed the driver's last probe. An idle node has no other sign that a
+    /// peer is down.
     pub(crate) fn report_working(&mut self, working: &BTreeSet<NodeId>) {
         self.cx.unconfirmed = self.cx.peers().into_iter().filter(|peer| !working.contains(peer)).collect();
-        // A peer also fails the probe if it is unhealthy or about to stop, and it then still serves as a replica.
+        // A peer also fails the probe if it is unhealthy or about to stop, and it then still serves as a
+        // replica.
         let is_due = self.probe_at <= self.cx.now && !self.peers.is_starting();
         if is_due && !self.is_majority(|node| !self.cx.unconfirmed.contains(&node)) {
             self.probe_at = self.cx.now + PROBE_INTERVAL;
@@ -25,7 +27,8 @@ impl Node {
         }
     }
 
-    /// Tells the node whether its storage has failed the driver's health check. An idle node has no other sign of a stalled disk.
+    /// Tells the node whether its storage has failed the driver's health check. An idle node has no other
+    /// sign of a stalled disk.
     pub(crate) fn report_storage(&mut self, is_stalled: bool) {
         self.cx.backlog.is_stalled = is_stalled;
     }
@@ -92,7 +95,8 @@ impl Redundancy for Node {
     }
 }
 
-/// Assumes that some key has replicas on all failed members, and that each key's replicas are on as many hosts as possible.
+/// Assumes that some key has replicas on all failed members, and that each key's replicas are on as many
+/// hosts as possible.
 fn spare_among(members: &[Member], replicas: u8, working: &BTreeSet<NodeId>) -> Option<usize> {
     let replicas = usize::from(replicas).min(members.len());
     let quorum = replicas / 2 + 1;

@@ -52,7 +52,8 @@ pub(crate) struct Ctx {
     pub(crate) view: View,
     /// The plan of the membership change in progress, if a procedure has begun it.
     pub(crate) plan: Option<Plan>,
-    /// A submitted view that waits for its members to catch up or to agree. It is stored with the current one.
+    /// A submitted view that waits for its members to catch up or to agree. It is stored with the current
+    /// one.
     pub(crate) pending_view: Option<View>,
     pub(crate) layout: Layout,
     /// Each node's store ID and generation.
@@ -226,7 +227,8 @@ impl Ctx {
         self.send(to, Body::Reply { call, answer }, Urgency::Normal);
     }
 
-    /// Sends on the bulk lane once batch `sequence` and the epoch are durable, unless the epoch changes first.
+    /// Sends on the bulk lane once batch `sequence` and the epoch are durable, unless the epoch changes
+    /// first.
     pub(crate) fn send_when_durable(&mut self, sequence: u64, to: NodeId, payload: impl Into<Payload>) {
         let sequence = sequence.max(self.outbox.epoch_batch);
         let payload = payload.into();
@@ -282,8 +284,8 @@ impl Ctx {
         }
     }
 
-    /// [`check_epoch`](Self::check_epoch) for messages that get no refusal. A sender that is ahead gets this node's old
-    /// view, and answers with its own.
+    /// [`check_epoch`](Self::check_epoch) for messages that get no refusal. A sender that is ahead gets this
+    /// node's old view, and answers with its own.
     pub(crate) fn accepts_epoch(&mut self, from: NodeId, epoch: Epoch) -> bool {
         let checked = self.check_epoch(from, epoch);
         if checked == Err(Refusal::OwnerBehind) {

@@ -1,8 +1,10 @@
-//! The coordinator: takes a client's operation to the key's replicas, and replies once enough of them have answered.
+//! The coordinator: takes a client's operation to the key's replicas, and replies once enough of them have
+//! answered.
 //!
-//! An operation is a [`Pending`], which passes through [phases](Phase). Most phases are one [`round`] of requests, whose
-//! replies a [`Tally`] counts against the consistency level. This file has what all rounds share: sending, retransmission,
-//! hedging and deadlines. [`start`] validates an operation and chooses its first phase.
+//! An operation is a [`Pending`], which passes through [phases](Phase). Most phases are one [`round`] of
+//! requests, whose replies a [`Tally`] counts against the consistency level. This file has what all rounds
+//! share: sending, retransmission, hedging and deadlines. [`start`] validates an operation and chooses its
+//! first phase.
 //!
 //! | Operation | Phases | Module |
 //! |---|---|---|
@@ -14,8 +16,8 @@
 //! | update of a set, map or counter | `Tag`, `Mint`, `Write` | [`update`] |
 //! | compare-and-set | `Prepare`, `Accept` | [`consensus`] |
 //!
-//! A function that takes a `Box<Pending>` owns the operation. It must end by passing the operation on, by putting it back to wait
-//! ([`Coordinator::put`]) or by finishing it ([`Coordinator::finish`]).
+//! A function that takes a `Box<Pending>` owns the operation. It must end by passing the operation on, by
+//! putting it back to wait ([`Coordinator::put`]) or by finishing it ([`Coordinator::finish`]).
 
 mod admission;
 mod background;
@@ -127,7 +129,8 @@ impl Coordinator {
         numbers
     }
 
-    /// Takes an operation out to work on it. It returns with [`put`](Self::put) or ends with [`remove`](Self::remove).
+    /// Takes an operation out to work on it. It returns with [`put`](Self::put) or ends with
+    /// [`remove`](Self::remove).
     fn take(&mut self, number: u64) -> Option<Box<Pending>> {
         self.operations.get_mut(&number)?.take()
     }
@@ -155,13 +158,15 @@ impl Coordinator {
         }
     }
 
-    /// Starts a round of requests. The replicas are asked in the order of `asks`, and `first` says how many at once.
+    /// Starts a round of requests. The replicas are asked in the order of `asks`, and `first` says how many
+    /// at once.
     fn begin(&mut self, cx: &mut Ctx, pending: &mut Pending, asks: Vec<Entry>, first: First) {
         // A register is written back to a quorum, also by a background read of all replicas.
         let is_write_back =
             pending.manner == Manner::Register && matches!(pending.phase, Phase::Repair { .. });
         let level = if is_write_back { Level::QUORUM } else { pending.level };
-        // Replies carry the attempt and the epoch, so a late reply to an earlier round cannot count in this one.
+        // Replies carry the attempt and the epoch, so a late reply to an earlier round cannot count in this
+        // one.
         pending.attempt += 1;
         pending.epoch = cx.epoch;
         let earlier = std::mem::take(&mut pending.round.tally);
@@ -186,14 +191,15 @@ impl Coordinator {
         }
     }
 
-    /// Handles a replica's reply. Returns the answer if no operation waits for it, so that the node can offer it to other components.
+    /// Handles a replica's reply. Returns the answer if no operation waits for it, so that the node can offer
+    /// it to other components.
     pub(crate) fn answered(&mut self, cx: &mut Ctx, reply: Reply, answer: Answer) -> Option<Answer> {
         if let Some(pending) = self.take(reply.call.operation) {
             self.round_answered(cx, pending, reply, answer);
             return None;
         }
-        // The operation has finished, so its write is not repeated with a later timestamp. The replica needs no hint either,
-        // because it holds a newer value.
+        // The operation has finished, so its write is not repeated with a later timestamp. The replica needs
+        // no hint either, because it holds a newer value.
         let answer = if let Answer::Later { .. } = answer { Answer::Done } else { answer };
         if answer == Answer::Done {
             self.accepted_late(reply);
@@ -210,8 +216,8 @@ impl Coordinator {
         let Some(at) = pending.round.entries.iter().position(|entry| entry.node == reply.from) else {
             return self.put(pending);
         };
-        // Record repair assumes that no Paxos round outlives its deadline. After that, an acceptor that has lost its record may
-        // have been rebuilt without its promise in this round.
+        // Record repair assumes that no Paxos round outlives its deadline. After that, an acceptor that has
+        // lost its record may have been rebuilt without its promise in this round.
         if pending.manner == Manner::Consensus && cx.now > pending.deadline {
             return self.give_up(cx, pending);
         }
@@ -221,8 +227,8 @@ impl Coordinator {
             Answer::Later { stamp, .. } if cx.is_implausible(stamp.time()) => {
                 return self.refused(cx, pending, at, Refusal::Drift);
             }
-            // This node's clock is too far behind to pass the stored timestamp, so the write would lose to an earlier one.
-            // It may lose to a concurrent one, as with any clock.
+            // This node's clock is too far behind to pass the stored timestamp, so the write would lose to an
+            // earlier one. It may lose to a concurrent one, as with any clock.
             Answer::Later { stamp, held }
                 if matches!(pending.phase, Phase::Write { .. })
                     && pending.superseded.sent.is_some_and(|sent| held > cx.now.since(sent))
@@ -233,8 +239,8 @@ impl Coordinator {
             }
             _ => {}
         }
-        // Quorums of different epochs need not intersect, so a reply counts only in the round's epoch. A dot is the exception:
-        // asking again would give the write a second one.
+        // Quorums of different epochs need not intersect, so a reply counts only in the round's epoch. A dot
+        // is the exception: asking again would give the write a second one.
         let is_mint = matches!(pending.phase, Phase::Mint);
         if reply.epoch != pending.epoch && !is_mint {
             return self.put(pending);
@@ -269,7 +275,8 @@ impl Coordinator {
         self.put(pending);
     }
 
-    /// Notes a replica's refusal. The next resend asks the replica again, unless the operation can no longer succeed.
+    /// Notes a replica's refusal. The next resend asks the replica again, unless the operation can no longer
+    /// succeed.
     fn refused(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, at: usize, refusal: Refusal) {
         if pending.round.entries[at].state != State::Sent {
             // A duplicate refusal.

@@ -1,16 +1,20 @@
-//! Hinted handoff (Dynamo, section 4.6): another node keeps a write that a replica has missed, and delivers it later.
+//! Hinted handoff (Dynamo, section 4.6): another node keeps a write that a replica has missed, and delivers
+//! it later.
 //!
 //! A hint is a record together with the replica that it is meant for. It arises in two ways:
 //!
-//! - A write has met its level, and a replica has still not acknowledged it after a delay. The coordinator keeps the hint
-//!   ([`HintedHandoff::track`]).
-//! - A write with a [sloppy quorum](crate::level::Sloppy) asks a fallback node to keep the hint ([`HintedHandoff::requested`]).
+//! - A write has met its level, and a replica has still not acknowledged it after a delay. The coordinator
+//!   keeps the hint ([`HintedHandoff::track`]).
+//! - A write with a [sloppy quorum](crate::level::Sloppy) asks a fallback node to keep the hint
+//!   ([`HintedHandoff::requested`]).
 //!
 //! The driver stores hints ([`Output::KeepHint`]) in the [queue](crate::hints), and decides when to
-//! [replay](HintedHandoff::replay) them. A replay is an ordinary write request, which the replica merges, so it may be late or repeated.
-//! Hints expire before tombstones are purged, so a hint cannot bring back a deleted value.
+//! [replay](HintedHandoff::replay) them. A replay is an ordinary write request, which the replica merges, so
+//! it may be late or repeated. Hints expire before tombstones are purged, so a hint cannot bring back a
+//! deleted value.
 //!
-//! Reads do not see hints. A stored hint therefore counts toward a sloppy write, but never toward a [`Level`](crate::Level).
+//! Reads do not see hints. A stored hint therefore counts toward a sloppy write, but never toward a
+//! [`Level`](crate::Level).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -122,7 +126,8 @@ impl HintedHandoff {
         id
     }
 
-    /// The driver has stored or rejected a hint. Only now may a fallback node answer, because the coordinator counts the hint as a copy.
+    /// The driver has stored or rejected a hint. Only now may a fallback node answer, because the coordinator
+    /// counts the hint as a copy.
     pub(crate) fn stored(&mut self, cx: &mut Ctx, id: HintId, kept: bool) {
         self.last_answered = self.last_answered.max(id.0);
         let Some((to, call)) = self.storing.remove(&id) else { return };
@@ -138,8 +143,9 @@ impl HintedHandoff {
         if self.replays.len() >= REPLAYS_MAX {
             return cx.outbox.push(Output::Replayed { id, delivered: Delivery::Unanswered });
         }
-        // The hint may be the only copy of the write. During a membership change, it must therefore reach both the current and the
-        // new replicas. Any replica of a set will do if the target is not in that set, or if this node was removed and must not wait.
+        // The hint may be the only copy of the write. During a membership change, it must therefore reach
+        // both the current and the new replicas. Any replica of a set will do if the target is not in that
+        // set, or if this node was removed and must not wait.
         let is_listed = cx.view.member(cx.config.node).is_some();
         let recipients = |set: &[Member]| {
             let set: Vec<NodeId> = set.iter().map(|member| member.node).collect();
@@ -182,7 +188,8 @@ impl HintedHandoff {
         let Some(replay) = self.replays.get_mut(&number) else { return };
         let delivered = match answer {
             Answer::Done => Delivery::Done,
-            // The replica has merged the hint of a set, map or counter whose generation it had compacted. A repeat can add nothing.
+            // The replica has merged the hint of a set, map or counter whose generation it had compacted. A
+            // repeat can add nothing.
             Answer::Refused(Refusal::Changed) => Delivery::Done,
             Answer::Refused(refusal) if refusal.is_final() => Delivery::Refused,
             _ => Delivery::Unanswered,
@@ -232,7 +239,8 @@ impl HintedHandoff {
     }
 
     fn replay_overdue(&mut self, cx: &mut Ctx, peers: &mut Peers, number: u64, replay: Replay) {
-        // On a slow link, the hint may still be queued behind large messages. A repeat would only add to them.
+        // On a slow link, the hint may still be queued behind large messages. A repeat would only add to
+        // them.
         let is_link_busy = cx.now < replay.deadline
             && replay.sets.iter().flatten().any(|recipient| peers.probe(cx, *recipient, Urgency::Bulk));
         if is_link_busy {

@@ -1,12 +1,13 @@
 //! Membership: decides when this node adopts a view.
 //!
-//! A change goes from a view, through a joint view in which operations need a quorum of both the old and the new replicas, to the
-//! view that completes it. Consecutive views therefore always have intersecting quorums.
+//! A change goes from a view, through a joint view in which operations need a quorum of both the old and the
+//! new replicas, to the view that completes it. Consecutive views therefore always have intersecting quorums.
 //!
-//! Former replicas delete their copies when they adopt the view that completes a change. The new members must therefore have caught up
-//! first, and the current members must have [agreed](agreement) on that view.
+//! Former replicas delete their copies when they adopt the view that completes a change. The new members must
+//! therefore have caught up first, and the current members must have [agreed](agreement) on that view.
 //!
-//! Views come from the application ([`submitted`]), from the agreement, or from peers ([`Membership::follow`]).
+//! Views come from the application ([`submitted`]), from the agreement, or from peers
+//! ([`Membership::follow`]).
 
 pub(crate) mod agreement;
 pub(crate) mod roster;
@@ -30,7 +31,8 @@ use crate::types::view::{PlannedView, View};
 pub(crate) struct Membership {
     submitted: Submitted,
     pub(crate) agreement: Agreement,
-    /// Views from peers that are not known to be reliable. At most two: the very next view, and the latest one.
+    /// Views from peers that are not known to be reliable. At most two: the very next view, and the latest
+    /// one.
     waiting: Vec<WaitingView>,
     /// The latest view epoch for which each peer reports that it has caught up.
     caught_up: BTreeMap<NodeId, u64>,
@@ -92,8 +94,8 @@ impl Membership {
         self.submitted.add(cx, view)
     }
 
-    /// Returns a peer's view if it may be adopted now. Queues it if it may be foreign, or if the peer may have been given
-    /// it too early.
+    /// Returns a peer's view if it may be adopted now. Queues it if it may be foreign, or if the peer may
+    /// have been given it too early.
     pub(crate) fn follow(
         &mut self,
         cx: &mut Ctx,
@@ -127,8 +129,8 @@ impl Membership {
         self.follow_unproven(cx, value)
     }
 
-    /// Follows a later view from a peer that cannot vouch for it. Returns the view if adopting it risks nothing, and otherwise queues
-    /// it until its members confirm it.
+    /// Follows a later view from a peer that cannot vouch for it. Returns the view if adopting it risks
+    /// nothing, and otherwise queues it until its members confirm it.
     fn follow_unproven(&mut self, cx: &Ctx, value: PlannedView) -> Option<PlannedView> {
         let view = &value.view;
         let current = &cx.view;
@@ -142,7 +144,8 @@ impl Membership {
         if is_trusted && !moves_keys {
             return Some(value);
         }
-        // Other nodes have completed the change. A member that has lost its storage since catches up in the new view.
+        // Other nodes have completed the change. A member that has lost its storage since catches up in the
+        // new view.
         let spare = if moves_keys { view.members.len().min(view.replicas.into()) / 2 } else { usize::MAX };
         // The change began in the previous view, or in the one before that if another change has begun.
         let mut begun = view.epoch.saturating_sub(if view.next.is_some() { 2 } else { 1 });

@@ -1,11 +1,12 @@
 //! The handshake that precedes all other traffic from a peer.
 //!
-//! Two nodes exchange hellos, and check that they belong to one cluster and place keys alike. Each also reports the other's last known
-//! [`Mark`](crate::types::envelope::Mark), which reveals storage that was restored from an old copy. Messages from a peer are held
-//! until it has answered in this process incarnation, and again after a view change.
+//! Two nodes exchange hellos, and check that they belong to one cluster and place keys alike. Each also
+//! reports the other's last known [`Mark`](crate::types::envelope::Mark), which reveals storage that was
+//! restored from an old copy. Messages from a peer are held until it has answered in this process
+//! incarnation, and again after a view change.
 //!
-//! The submodules use what a hello carries: [`marks`] for rollbacks, [`drift`] for clocks, [`addresses`], and [`encoding`] and
-//! [`features`] for rolling upgrades.
+//! The submodules use what a hello carries: [`marks`] for rollbacks, [`drift`] for clocks, [`addresses`], and
+//! [`encoding`] and [`features`] for rolling upgrades.
 
 mod addresses;
 mod drift;
@@ -46,7 +47,8 @@ pub(crate) struct Peers {
     /// Set while the node waits for its first handshakes, and serves nothing.
     starting: Option<Starting>,
     marks: Marks,
-    /// The last peer of another cluster whose roster has another store for this node's ID, and when it said so.
+    /// The last peer of another cluster whose roster has another store for this node's ID, and when it said
+    /// so.
     claim: Option<(NodeId, Time)>,
     drift: drift::Drift,
     pub(crate) encoding: Encoding,
@@ -185,8 +187,8 @@ impl Peers {
         self.links.get(&peer).is_some_and(|link| matches!(link.version, Version::V4(_)))
     }
 
-    /// A running node of another cluster that lists this node's ID, while this node is its own only member. It may have lost
-    /// its disk, and bootstrapped a cluster by mistake.
+    /// A running node of another cluster that lists this node's ID, while this node is its own only member.
+    /// It may have lost its disk, and bootstrapped a cluster by mistake.
     pub(crate) fn claimant(&self, cx: &Ctx) -> Option<NodeId> {
         let (peer, heard) = self.claim?;
         (is_alone(cx) && cx.now.since(heard) < CLAIM_LIFE).then_some(peer)
@@ -207,7 +209,8 @@ impl Peers {
         cx.view.members.iter().any(|member| self.is_older(member.node))
     }
 
-    /// Whether a peer on new storage has been started with a later view, so that it cannot catch up in this one.
+    /// Whether a peer on new storage has been started with a later view, so that it cannot catch up in this
+    /// one.
     pub(crate) fn is_ahead(&self, cx: &Ctx, peer: NodeId) -> bool {
         let is_ahead = |link: &Link| {
             link.epoch > cx.view.epoch && link.version.provenance().is_some_and(|it| it.is_configured)
@@ -289,8 +292,8 @@ impl Peers {
         self.greet(cx, from);
     }
 
-    /// Ends the start if all peers have answered or the wait is over. Returns whether the actor ID must change, because
-    /// a silent peer may hold dots that this storage has forgotten.
+    /// Ends the start if all peers have answered or the wait is over. Returns whether the actor ID must
+    /// change, because a silent peer may hold dots that this storage has forgotten.
     pub(crate) fn end_start(&mut self, cx: &Ctx) -> bool {
         let Some(Starting { end, .. }) = self.starting else { return false };
         let states: Vec<State> = cx.peers().into_iter().map(|peer| self.state(peer)).collect();
@@ -306,7 +309,8 @@ impl Peers {
         if self.is_starting() { 0 } else { self.held.len() }
     }
 
-    /// Returns the oldest held message if its sender is verified. Otherwise requeues it, or drops it if it is too old.
+    /// Returns the oldest held message if its sender is verified. Otherwise requeues it, or drops it if it is
+    /// too old.
     pub(crate) fn next_held(&mut self, cx: &Ctx) -> Option<(NodeId, Envelope)> {
         let patience = 2 * cx.config.handshake_wait();
         let (arrived, from, message) =
@@ -406,7 +410,8 @@ impl Peers {
         self.clock_reported(cx, from, theirs.wall);
         let link = self.links.entry(from).or_default();
         let verified = State::Verified(theirs.store);
-        // Only a hello that answers this process incarnation verifies a peer. Any other may have been delayed since before a restart.
+        // Only a hello that answers this process incarnation verifies a peer. Any other may have been delayed
+        // since before a restart.
         link.state = match conflict {
             Some(_) => State::Rejected,
             None if theirs.answers == Some(cx.boot) || link.state == verified => verified,
@@ -419,7 +424,8 @@ impl Peers {
         link.lacking = cx.config.keyspaces.keys().copied().filter(|id| !listed.contains(id)).collect();
         link.has_forsaken = theirs.has_forsaken;
         link.is_related = !theirs.stores.is_empty() && (!ours.stores.is_empty() || ours.is_configured());
-        // A node with other members has not bootstrapped alone, even if the store shrinks to that node a moment later.
+        // A node with other members has not bootstrapped alone, even if the store shrinks to that node a
+        // moment later.
         let has_other_store = theirs.registered.is_some_and(|(_, store)| store != cx.store);
         if conflict == Some("cluster") && has_other_store && is_alone(cx) {
             self.claim = Some((from, cx.now));
@@ -458,8 +464,8 @@ impl Peers {
 
     /// Has new storage adopt the first cluster that it meets.
     fn adopt_cluster(&mut self, cx: &mut Ctx, theirs: &Hello) {
-        // A delayed hello may come from a process that has long gone. Other new storage with a view from its configuration is no
-        // witness: it may have been misconfigured.
+        // A delayed hello may come from a process that has long gone. Other new storage with a view from its
+        // configuration is no witness: it may have been misconfigured.
         let may_adopt = !theirs.is_configured() && theirs.answers == Some(cx.boot) && !cx.has_cluster();
         // A list that has this store stays related to the cluster, and a stale peer's may not.
         let is_listed = self.marks.cluster.contains(&origin::hash(cx.config.node, cx.store));
@@ -475,6 +481,7 @@ fn is_alone(cx: &Ctx) -> bool {
     cx.view.members.len() == 1 && cx.view.next.is_none() && cx.is_member()
 }
 
-/// The maximum number of messages that wait for a handshake. Older ones are dropped, and their senders repeat them.
+/// The maximum number of messages that wait for a handshake. Older ones are dropped, and their senders repeat
+/// them.
 const HELD_MAX: usize = 1024;
 const CLAIM_LIFE: std::time::Duration = std::time::Duration::from_secs(5);

@@ -5,10 +5,11 @@
 //! 1. [`Replica::requested`] checks that the request is of this epoch, and that this node may serve its key.
 //! 2. [`Replica::submit`] has the driver load the key's record, unless the record is in memory.
 //! 3. [`apply`] computes the answer and the new record.
-//! 4. [`Replica::answer`] holds the answer back until the state that it reports is durable. A quorum that has acknowledged a write, or
-//!    has shown it to a reader, therefore still has it after a crash.
+//! 4. [`Replica::answer`] holds the answer back until the state that it reports is durable. A quorum that has
+//!    acknowledged a write, or has shown it to a reader, therefore still has it after a crash.
 //!
-//! State transfer, anti-entropy and record repair reach the records through the same queue, as other kinds of [`Job`].
+//! State transfer, anti-entropy and record repair reach the records through the same queue, as other kinds of
+//! [`Job`].
 
 mod apply;
 mod arrivals;
@@ -77,7 +78,8 @@ enum Slot {
     Loading {
         /// The epoch in which the read began.
         epoch: Epoch,
-        /// The job that caused the read. It is apart from the later ones, so that the usual case needs no allocation.
+        /// The job that caused the read. It is apart from the later ones, so that the usual case needs no
+        /// allocation.
         first: Job,
         later: Vec<Job>,
     },
@@ -89,7 +91,8 @@ enum Slot {
 pub(crate) enum Job {
     /// Answer a coordinator.
     Request { from: NodeId, call: CallId, ask: Ask },
-    /// Merge a record from state transfer. If it `replaces`, a damaged one gives way to it, or is deleted if it is empty.
+    /// Merge a record from state transfer. If it `replaces`, a damaged one gives way to it, or is deleted if
+    /// it is empty.
     Transferred { transfer: u64, record: Bytes, replaces: bool },
     /// Find out whether the record has this digest.
     Compare { asker: Asker, digest: u128 },
@@ -146,7 +149,8 @@ impl Replica {
     ) {
         let Request { from, call, .. } = request;
         let has_data_type = cx.data_type_of(request.key.keyspace).is_some();
-        // An update of a set, map or counter must not be applied twice, so it is refused if a repeat could go unnoticed.
+        // An update of a set, map or counter must not be applied twice, so it is refused if a repeat could go
+        // unnoticed.
         if let (Ask::Mint { value, .. }, true) = (&ask, has_data_type) {
             let Some((ticket, _)) = Ticket::split(value.as_ref()) else {
                 return cx.reply(from, call, Answer::Refused(Refusal::Keyspace));
@@ -163,7 +167,8 @@ impl Replica {
         }
         if let Err(refusal) = self.admit(cx, &request, &ask) {
             if earlier == Some(Earlier::Admitted) {
-                // The first copy has succeeded, so a refusal would wrongly tell the coordinator that the write had no effect.
+                // The first copy has succeeded, so a refusal would wrongly tell the coordinator that the
+                // write had no effect.
                 return;
             }
             if is_mint {
@@ -192,8 +197,9 @@ impl Replica {
 
     /// A batch that becomes durable only after all the storage work so far.
     ///
-    /// An update that goes to a stalled replica has an unknown outcome, so the ticket of a replica with overdue storage waits for this
-    /// batch. A refusal would instead fail the updates of a cluster whose disks are all slow.
+    /// An update that goes to a stalled replica has an unknown outcome, so the ticket of a replica with
+    /// overdue storage waits for this batch. A refusal would instead fail the updates of a cluster whose
+    /// disks are all slow.
     fn pending_batch(&mut self, cx: &mut Ctx) -> u64 {
         if cx.outbox.newest_unpersisted().is_none() {
             self.counters.new_mark(cx);
@@ -220,8 +226,9 @@ impl Replica {
                 _ => {}
             }
         }
-        // A current replica that is catching up may have lost a promise, or a copy that a quorum relies on. It can
-        // still store writes. A joining replica may answer, because a quorum of the current ones is asked too.
+        // A current replica that is catching up may have lost a promise, or a copy that a quorum relies on.
+        // It can still store writes. A joining replica may answer, because a quorum of the current ones is
+        // asked too.
         let is_behind = may_store(cx, &request.key)? && !cx.standing.is_caught_up;
         if is_behind && !matches!(ask, Ask::Write { .. }) {
             return Err(Refusal::Filling);
@@ -287,11 +294,13 @@ impl Replica {
         if held.is_damaged {
             observer.damaged(cx, &key);
         }
-        // The key may have moved during the read. A write now could land behind the scan that deletes leftovers.
+        // The key may have moved during the read. A write now could land behind the scan that deletes
+        // leftovers.
         let moved = if epoch == cx.epoch { None } else { may_store(cx, &key).err() };
         for (place, job) in std::iter::once(first).chain(later).enumerate() {
             let refusal = match &job {
-                // It may repeat a request for a dot that was just refused. The record would pass for a success.
+                // It may repeat a request for a dot that was just refused. The record would pass for a
+                // success.
                 Job::Request { call, ask: Ask::Read, .. } if place > 0 => self.dot_requests.refusal(call),
                 Job::Request { ask: Ask::Read, .. }
                 | Job::Push { .. }
@@ -438,7 +447,8 @@ impl Hash for Replica {
     }
 }
 
-/// Refuses a key that may not be stored here now. Returns whether this node is a current replica, not a joining one.
+/// Refuses a key that may not be stored here now. Returns whether this node is a current replica, not a
+/// joining one.
 fn may_store(cx: &Ctx, key: &Key) -> Result<bool, Refusal> {
     let role = cx.role(key);
     match (role, cx.standing.leftovers) {

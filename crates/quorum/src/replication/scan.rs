@@ -1,4 +1,5 @@
-//! Lists the keys of a keyspace in order, for scans. A node answers its peers even without the `scan` feature.
+//! Lists the keys of a keyspace in order, for scans. A node answers its peers even without the `scan`
+//! feature.
 
 #[cfg(feature = "scan")]
 pub(crate) mod listing;

@@ -11,14 +11,15 @@ use crate::node::recovery::is_caught_up;
 
 /// # A backup of one node
 impl Store {
-    /// Writes this node's records and hints to a new file, while the node keeps serving. Back up every node, because
-    /// each holds only its own replicas. `backup_whole_store` writes one file for all nodes instead.
+    /// Writes this node's records and hints to a new file, while the node keeps serving. Back up every node,
+    /// because each holds only its own replicas. `backup_whole_store` writes one file for all nodes instead.
     ///
-    /// [`restore`](quorate_storage::backup::restore) loads the file into empty storage. What happens next depends on
-    /// [`Config::start`](crate::Config::start):
+    /// [`restore`](quorate_storage::backup::restore) loads the file into empty storage. What happens next
+    /// depends on [`Config::start`](crate::Config::start):
     ///
-    /// - With `Start::Found` on all nodes, the backups become a new cluster, which rejects the old one's nodes. A
-    ///   node that [had not caught up](quorate_storage::backup::BackupInfo::was_caught_up) does so from the others first.
+    /// - With `Start::Found` on all nodes, the backups become a new cluster, which rejects the old one's
+    ///   nodes. A node that [had not caught up](quorate_storage::backup::BackupInfo::was_caught_up) does so
+    ///   from the others first.
     /// - With `Start::Join`, the node returns to the running cluster and catches up before it serves reads.
     ///
     /// ```

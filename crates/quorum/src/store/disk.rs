@@ -1,8 +1,9 @@
 //! Runs a store's jobs on its storage and its hint queue.
 //!
-//! The driver passes jobs in groups, and the writes of one group, or [`Run`], share a sync. A replica loads a record before it writes that
-//! record, so a run with loads is soon followed by more writes. Such a run leaves its sync to the next one, which the node starts when it has
-//! handled the loads. Otherwise each write would wait for two syncs, each of which would cover half as much.
+//! The driver passes jobs in groups, and the writes of one group, or [`Run`], share a sync. A replica loads a
+//! record before it writes that record, so a run with loads is soon followed by more writes. Such a run
+//! leaves its sync to the next one, which the node starts when it has handled the loads. Otherwise each write
+//! would wait for two syncs, each of which would cover half as much.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -52,8 +53,8 @@ pub(super) struct HintCounts {
 #[derive(Clone, Default)]
 pub(super) struct SharedHintCounts(Arc<Mutex<HintCounts>>);
 
-/// The core's batches that wait to be written as one. Each write is a transaction in a database, and the core seals a batch
-/// in each turn.
+/// The core's batches that wait to be written as one. Each write is a transaction in a database, and the core
+/// seals a batch in each turn.
 #[derive(Default)]
 struct Unwritten {
     writes: Vec<Write>,
@@ -247,7 +248,8 @@ impl SharedHintCounts {
     }
 }
 
-/// Passes the hints that are due to the node. `removed` is the number of delivered and expired hints whose removal was synced.
+/// Passes the hints that are due to the node. `removed` is the number of delivered and expired hints whose
+/// removal was synced.
 fn replay_hints(queue: &mut Shelf, now: Time, wall: Time, removed: &mut u64, mut done: impl FnMut(Input)) {
     let expired_before = queue.expired();
     for Due { id, owner, key, record } in log_hint_failure(queue.due(now, wall)).unwrap_or_default() {

@@ -12,11 +12,13 @@ use super::remote::PROBE_LIFE;
 
 /// # A planned stop
 impl Store {
-    /// Prepares a planned stop: the node takes no further operations, and finishes the work that it has accepted.
+    /// Prepares a planned stop: the node takes no further operations, and finishes the work that it has
+    /// accepted.
     ///
-    /// Remote clients go to another node by themselves. The node's own handles fail with [`NotRunning`](super::StoreError::NotRunning).
-    /// The call returns when the accepted operations have ended, the node has applied the updates that other coordinators have given
-    /// it, and no client can still be sending to it. Under load that takes about 3 s.
+    /// Remote clients go to another node by themselves. The node's own handles fail with
+    /// [`NotRunning`](super::StoreError::NotRunning). The call returns when the accepted operations have
+    /// ended, the node has applied the updates that other coordinators have given it, and no client can still
+    /// be sending to it. Under load that takes about 3 s.
     ///
     /// The node keeps serving as a replica. Call [`shutdown`](Self::shutdown) next.
     ///

@@ -1,4 +1,5 @@
-//! Backs the whole store up into one file: lists its keys page by page, and reads each key's record from a quorum.
+//! Backs the whole store up into one file: lists its keys page by page, and reads each key's record from a
+//! quorum.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -25,13 +26,14 @@ use crate::types::record::Stored;
 impl Store {
     /// Writes all keys of the store to one new file, while the store keeps serving. Call it on any one node.
     ///
-    /// The file has each write that was acknowledged at [`Level::QUORUM`] before the call. It is no snapshot: a later write may be in it
-    /// or not. The call reads each key from a quorum, 64 keys at a time, so it works while a minority of the replicas is down. It leaves out
-    /// a keyspace that too few members have for a quorum, as during an upgrade that adds one.
+    /// The file has each write that was acknowledged at [`Level::QUORUM`] before the call. It is no snapshot:
+    /// a later write may be in it or not. The call reads each key from a quorum, 64 keys at a time, so it
+    /// works while a minority of the replicas is down. It leaves out a keyspace that too few members have for
+    /// a quorum, as during an upgrade that adds one.
     ///
-    /// [`restore`](quorate_storage::backup::restore) loads the file into the empty storage of **one** node, with any ID. Start that
-    /// node with a seed or [`Config::single_node`](crate::Config::single_node). It is the only member of a new store, which the other
-    /// nodes then join.
+    /// [`restore`](quorate_storage::backup::restore) loads the file into the empty storage of **one** node,
+    /// with any ID. Start that node with a seed or [`Config::single_node`](crate::Config::single_node). It is
+    /// the only member of a new store, which the other nodes then join.
     ///
     /// ```
     #[doc = include_str!("doctest_setup.txt")]

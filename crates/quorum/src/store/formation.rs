@@ -1,7 +1,7 @@
 //! Finds the cluster behind a [`Seed`] for a node with empty storage, or forms one.
 //!
-//! A process forms a cluster once all others show the view that it has shown since before it asked. It shows no other
-//! afterwards, so two processes that list each other cannot form different views.
+//! A process forms a cluster once all others show the view that it has shown since before it asked. It shows
+//! no other afterwards, so two processes that list each other cannot form different views.
 
 mod introduction;
 
@@ -113,10 +113,11 @@ pub(super) async fn find_cluster(
     }
 }
 
-/// Contacts all listed processes, ever more rarely, so that members find each other after their addresses have changed.
+/// Contacts all listed processes, ever more rarely, so that members find each other after their addresses
+/// have changed.
 ///
-/// A node that the seed does not list keeps contacting them in each interval. If all listed processes start empty, nothing else
-/// tells them that the cluster exists.
+/// A node that the seed does not list keeps contacting them in each interval. If all listed processes start
+/// empty, nothing else tells them that the cluster exists.
 pub(super) async fn keep_in_touch(transport: Arc<dyn Transport>, protocol: ProtocolId, seed: Seed) {
     let transport = &*transport;
     let mut listed = Listed::default();
@@ -176,7 +177,8 @@ impl Search<'_> {
         }
     }
 
-    /// A running store answers the first question, which ends the search before it would have to reject the second.
+    /// A running store answers the first question, which ends the search before it would have to reject the
+    /// second.
     async fn introduce(&self, peer: NodeId) -> Result<Introduction, String> {
         ask_for_view(self.transport, self.protocol, peer);
         sleep(self.seed.interval / 2).await;

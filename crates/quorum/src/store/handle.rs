@@ -105,7 +105,8 @@ impl Handle {
 }
 
 impl Store {
-    /// Has this node coordinate an operation. The outer error is that of a node that does not run it to its end.
+    /// Has this node coordinate an operation. The outer error is that of a node that does not run it to its
+    /// end.
     pub(super) async fn operate(
         &self,
         key: Key,

@@ -50,7 +50,8 @@ pub(crate) enum Request {
         key: quorate_storage::Key,
         reply: Reply,
     },
-    /// It is answered once the node has drained. It has no priority, so it follows the operations that were accepted.
+    /// It is answered once the node has drained. It has no priority, so it follows the operations that were
+    /// accepted.
     Drain(oneshot::Sender<()>),
     Command(Command),
 }
@@ -104,7 +105,8 @@ pub(crate) struct StoreHost {
     logged: Option<&'static str>,
 }
 
-/// The parts of the status that callers can wait for. A change is published at once, and not at the next tick.
+/// The parts of the status that callers can wait for. A change is published at once, and not at the next
+/// tick.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Milestones {
     epoch: Epoch,
@@ -217,7 +219,8 @@ impl StoreHost {
         }
     }
 
-    /// Logs a state transfer, or the merge after a restore, that makes no progress. It does so at doubling intervals.
+    /// Logs a state transfer, or the merge after a restore, that makes no progress. It does so at doubling
+    /// intervals.
     fn warn_of_stall(&mut self, now: Time, status: &Status) {
         let progress = self.progress.borrow();
         let is_waiting = !status.lacks.is_empty() || !progress.unmerged.is_empty();
@@ -246,7 +249,8 @@ impl StoreHost {
         }
     }
 
-    /// Logs why the node does not serve, if the operator may have to act. A node that is being added gets some time.
+    /// Logs why the node does not serve, if the operator may have to act. A node that is being added gets
+    /// some time.
     fn warn_if_unfit(&mut self, now: Time, node: NodeId) {
         let is_due = |reason: &&str| {
             (NEEDS_OPERATOR.contains(reason) || *reason == JOINING) && now >= Time::ZERO + STALL
@@ -270,9 +274,11 @@ impl StoreHost {
         cx.core_mut().may_stop = self.stop_checks.mailbox().may_stop();
     }
 
-    /// Publishes the node's state to its handles. The counts of work in flight change in each turn, so they wait for a tick.
+    /// Publishes the node's state to its handles. The counts of work in flight change in each turn, so they
+    /// wait for a tick.
     ///
-    /// The progress comes first, and the status last: a caller that sees a new view must also see the work that it has caused.
+    /// The progress comes first, and the status last: a caller that sees a new view must also see the work
+    /// that it has caused.
     fn publish(&mut self, core: &Node, now: Time) {
         let status = core.status();
         let ticked = std::mem::take(&mut self.ticked);
@@ -303,7 +309,8 @@ impl StoreHost {
     }
 
     fn publish_status(&mut self, core: &Node, now: Time, status: Status) {
-        // The peers do not get this reason. It depends on their health, so two nodes could keep each other unhealthy.
+        // The peers do not get this reason. It depends on their health, so two nodes could keep each other
+        // unhealthy.
         let is_failing = self.outage.is_failing(now) && !self.stop_checks.reaches_enough(core);
         let unfit = why_unfit(core, &self.health, &self.outage, now).or(is_failing.then_some(NO_QUORUM));
         // A change of health wakes the watchers too.

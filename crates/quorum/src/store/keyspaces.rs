@@ -30,8 +30,9 @@ pub(super) mod consensus;
 ///
 /// # Cancel safety
 ///
-/// An operation that has started continues if its future is dropped, so its outcome is unknown. Its session does not
-/// record it, so later reads may miss it. Use [`within`](Self::within) for timeouts, which updates the session.
+/// An operation that has started continues if its future is dropped, so its outcome is unknown. Its session
+/// does not record it, so later reads may miss it. Use [`within`](Self::within) for timeouts, which updates
+/// the session.
 #[doc(alias("dotted version vector", "multi-value register"))]
 #[derive(Clone, Debug)]
 pub struct Causal(pub(crate) Handle);
@@ -64,9 +65,9 @@ impl Causal {
 
     /// Writes a value that replaces the versions in `context`. With [`Context::default`] it replaces nothing.
     ///
-    /// Returns a context for writing again without a read. That context does not cover siblings that `context` missed.
-    /// If the same replica versioned such a sibling, it does not cover this write either; read the key to replace them
-    /// all.
+    /// Returns a context for writing again without a read. That context does not cover siblings that
+    /// `context` missed. If the same replica versioned such a sibling, it does not cover this write either;
+    /// read the key to replace them all.
     ///
     /// ```
     /// use quorate_quorum::{error::StoreError, keyspace::Causal};
@@ -100,11 +101,11 @@ impl Causal {
         self.write(key, None, context).await
     }
 
-    /// Writes to a [sloppy quorum](Sloppy). Returns the number of replicas that hold the write and the number of nodes
-    /// that hold it as a hint.
+    /// Writes to a [sloppy quorum](Sloppy). Returns the number of replicas that hold the write and the number
+    /// of nodes that hold it as a hint.
     ///
-    /// Unlike a [`LastWriter`] write, it needs one reachable replica to assign the version. Reads may miss it until the
-    /// hints are delivered.
+    /// Unlike a [`LastWriter`] write, it needs one reachable replica to assign the version. Reads may miss it
+    /// until the hints are delivered.
     ///
     /// # Errors
     ///
@@ -171,9 +172,9 @@ impl Siblings {
 ///
 /// # Cancel safety
 ///
-/// An operation that has started continues if its future is dropped, so its outcome is unknown. Its session does not
-/// record it, so it may win over the session's next write. Use [`within`](Self::within) for timeouts, which updates the
-/// session.
+/// An operation that has started continues if its future is dropped, so its outcome is unknown. Its session
+/// does not record it, so it may win over the session's next write. Use [`within`](Self::within) for
+/// timeouts, which updates the session.
 #[doc(alias("LWW", "last write wins"))]
 #[derive(Clone, Debug)]
 pub struct LastWriter(pub(crate) Handle);
@@ -216,11 +217,11 @@ impl LastWriter {
         self.write(key, Some(value.into())).await
     }
 
-    /// Writes a value that expires after `ttl`, which is between a millisecond and 100 years. A later write replaces the
-    /// value and its expiry, so writing it again renews it.
+    /// Writes a value that expires after `ttl`, which is between a millisecond and 100 years. A later write
+    /// replaces the value and its expiry, so writing it again renews it.
     ///
-    /// An expired value reads as absent, and its space is freed. The [manual](crate::manual::data_types#time-to-live) gives
-    /// the effects of clock skew.
+    /// An expired value reads as absent, and its space is freed. The
+    /// [manual](crate::manual::data_types#time-to-live) gives the effects of clock skew.
     ///
     /// ```
     /// use std::time::Duration;
@@ -233,8 +234,8 @@ impl LastWriter {
     ///
     /// # Errors
     ///
-    /// As for [`put`](Self::put). [`Error::Unsupported`](crate::error::Error::Unsupported) until all members run a release
-    /// after 0.1.3.
+    /// As for [`put`](Self::put). [`Error::Unsupported`](crate::error::Error::Unsupported) until all members
+    /// run a release after 0.1.3.
     #[doc(alias("TTL", "time to live", "expire"))]
     pub async fn put_with_ttl(
         &self,
@@ -262,8 +263,8 @@ impl LastWriter {
         self.write(key, None).await
     }
 
-    /// Writes to a [sloppy quorum](Sloppy). Returns the number of replicas that hold the write and the number of nodes
-    /// that hold it as a hint.
+    /// Writes to a [sloppy quorum](Sloppy). Returns the number of replicas that hold the write and the number
+    /// of nodes that hold it as a hint.
     ///
     /// No replica needs to be reachable. Reads may miss the write until the hints are delivered.
     ///

@@ -13,9 +13,9 @@ use crate::types::view::View;
 
 /// # Status and shutdown
 impl Store {
-    /// Waits until the node's [`health`](crate::Handle::health) check passes. There is no timeout: a new node waits for its
-    /// state transfer, and for members that are down. A node whose only fault is a wrong clock is ready, because that affects
-    /// only last-writer-wins keys.
+    /// Waits until the node's [`health`](crate::Handle::health) check passes. There is no timeout: a new node
+    /// waits for its state transfer, and for members that are down. A node whose only fault is a wrong clock
+    /// is ready, because that affects only last-writer-wins keys.
     ///
     /// ```
     /// use std::{error::Error, time::Duration};
@@ -33,8 +33,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Says what to do if the node has stopped, is no member and is not adding itself, or is rejected by its cluster.
-    /// A removed node first hands over its records.
+    /// Says what to do if the node has stopped, is no member and is not adding itself, or is rejected by its
+    /// cluster. A removed node first hands over its records.
     pub async fn ready(&self) -> Result<(), Unhealthy> {
         let is_final = |unfit: &Option<&str>| unfit.is_none_or(|reason| NEEDS_OPERATOR.contains(&reason));
         match self.0.unfit.clone().wait_for(is_final).await.map(|unfit| *unfit) {
@@ -52,8 +52,8 @@ impl Store {
     /// Stops the node and waits up to 10 s for its storage to be released. Operations in flight fail with
     /// [`StoreError::Stopped`](super::StoreError::Stopped).
     ///
-    /// For a planned restart, use [`shutdown_when_safe`](crate::handle::Replicated::shutdown_when_safe), which first waits until
-    /// the cluster can spare the node.
+    /// For a planned restart, use [`shutdown_when_safe`](crate::handle::Replicated::shutdown_when_safe),
+    /// which first waits until the cluster can spare the node.
     ///
     /// # Cancel safety
     ///
@@ -83,11 +83,12 @@ impl Store {
         self.0.progress.borrow().clone()
     }
 
-    /// Waits until the node has caught up by state transfer or bootstrap. A restarted node first hears from its peers,
-    /// which may show that its storage is out of date.
+    /// Waits until the node has caught up by state transfer or bootstrap. A restarted node first hears from
+    /// its peers, which may show that its storage is out of date.
     ///
-    /// There is no timeout: it waits forever if the node is not a member and nothing adds it, or if the cluster was not
-    /// bootstrapped with a seed or [`Start::Found`](crate::config::Start::Found). [`ready`](Self::ready) fails if the node is no member.
+    /// There is no timeout: it waits forever if the node is not a member and nothing adds it, or if the
+    /// cluster was not bootstrapped with a seed or [`Start::Found`](crate::config::Start::Found).
+    /// [`ready`](Self::ready) fails if the node is no member.
     ///
     /// # Cancel safety
     ///
@@ -108,8 +109,8 @@ impl Store {
         self.0.driver.inbox().complete(Input::Suspicion { node, suspected });
     }
 
-    /// Whether this node writes typed values in the self-describing encoding instead of bincode. It is `false` while the
-    /// node starts, and until all members support that encoding. Takes a lock.
+    /// Whether this node writes typed values in the self-describing encoding instead of bincode. It is
+    /// `false` while the node starts, and until all members support that encoding. Takes a lock.
     pub fn writes_self_describing(&self) -> bool {
         *self.0.self_describing.borrow() == Some(true)
     }

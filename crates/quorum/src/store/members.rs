@@ -40,10 +40,10 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if the view is invalid or cannot follow the current one, or if another view has taken its epoch.
-    /// Nothing is changed. [`Error::Indeterminate`] if no majority has voted on an abort within 10 s; the node keeps
-    /// trying. [`Error::Mismatch`] if other members adopted a different view of the same epoch; submit [`View::abort`]
-    /// to reunite the cluster.
+    /// [`Error::Invalid`] if the view is invalid or cannot follow the current one, or if another view has
+    /// taken its epoch. Nothing is changed. [`Error::Indeterminate`] if no majority has voted on an abort
+    /// within 10 s; the node keeps trying. [`Error::Mismatch`] if other members adopted a different view of
+    /// the same epoch; submit [`View::abort`] to reunite the cluster.
     #[doc(alias = "submit view")]
     pub async fn change(&self, view: View) -> Result<(), StoreError> {
         let refused = |reason| StoreError::Failed(Error::Invalid { field: "view", reason });
@@ -67,12 +67,13 @@ impl Store {
 
     /// Stops waiting for a member that is dead or has lost its storage too, accepting data loss.
     ///
-    /// Call it on any one node, once for each lost node that [`Status::lacks`] shows. It applies to all nodes that are
-    /// waiting at that time, and to no later loss or change. Writes that only the lost nodes held are given up, even if a
-    /// quorum acknowledged them. During a change, the members also decide without that node's vote.
+    /// Call it on any one node, once for each lost node that [`Status::lacks`] shows. It applies to all nodes
+    /// that are waiting at that time, and to no later loss or change. Writes that only the lost nodes held
+    /// are given up, even if a quorum acknowledged them. During a change, the members also decide without
+    /// that node's vote.
     ///
-    /// Nodes on old copies or returned volumes keep their records, and merge them before [`filled`](Self::filled)
-    /// returns. Keys whose tombstones were purged in between can then return.
+    /// Nodes on old copies or returned volumes keep their records, and merge them before
+    /// [`filled`](Self::filled) returns. Keys whose tombstones were purged in between can then return.
     #[doc(alias = "accept data loss")]
     pub fn forsake(&self, node: NodeId) {
         self.0.driver.inbox().complete(Input::Forsake(node));

@@ -4,8 +4,8 @@
 macro_rules! how {
     ($handle:ident) => {
         impl $handle {
-            /// Sets the timeout of each operation, capped at [`Config::operation_max`](crate::Config::operation_max).
-            /// Default: 5 s.
+            /// Sets the timeout of each operation, capped at
+            /// [`Config::operation_max`](crate::Config::operation_max). Default: 5 s.
             #[doc(alias = "timeout")]
             #[must_use]
             pub fn within(mut self, within: Duration) -> Self {

@@ -1,4 +1,5 @@
-//! Decides whether a lack of replicas makes the node unhealthy. A node whose callers need no quorum stays healthy without one.
+//! Decides whether a lack of replicas makes the node unhealthy. A node whose callers need no quorum stays
+//! healthy without one.
 
 use std::time::Duration;
 
@@ -47,7 +48,8 @@ impl Outage {
         }
     }
 
-    /// The level that the next caller is expected to need. `None` while operations succeed, which shows that enough replicas answer.
+    /// The level that the next caller is expected to need. `None` while operations succeed, which shows that
+    /// enough replicas answer.
     pub(super) fn expected_level(&self, now: Time) -> Option<Level> {
         if self.succeeded.is_some_and(|succeeded| now.since(succeeded) < FAILING_MAX) {
             return None;

@@ -13,7 +13,8 @@ use crate::types::view::View;
 
 /// # Members and repair
 impl Store {
-    /// Adds a running node, and returns when it holds its keys and serves. The new node can make this call itself.
+    /// Adds a running node, and returns when it holds its keys and serves. The new node can make this call
+    /// itself.
     ///
     /// [`change_members`](Self::change_members) gives the guarantees, errors and cancel safety.
     ///
@@ -41,7 +42,8 @@ impl Store {
         self.change_members(MemberChange::new().add_node(member)).await
     }
 
-    /// Removes a live or dead node, and returns when it may be switched off. It also cancels that node's unfinished join.
+    /// Removes a live or dead node, and returns when it may be switched off. It also cancels that node's
+    /// unfinished join.
     ///
     /// An ID that never was a member's is [an error](ProcedureError::UnknownNode), which lists the members.
     /// A node that is silent for 5 s counts as dead, and is listed in [`Completed::unreachable`].
@@ -58,8 +60,8 @@ impl Store {
         self.change_members(MemberChange::new().remove_node(node)).await
     }
 
-    /// Adds `new` and removes the live or dead node `old` in one change, and returns when `old` may be switched off. With
-    /// one ID for both, it waits until that node's new disk is filled.
+    /// Adds `new` and removes the live or dead node `old` in one change, and returns when `old` may be
+    /// switched off. With one ID for both, it waits until that node's new disk is filled.
     ///
     /// [`change_members`](Self::change_members) gives the guarantees, errors and cancel safety.
     pub async fn replace_node(
@@ -80,17 +82,19 @@ impl Store {
 
     /// Adds and removes several nodes in one change, while the cluster keeps serving.
     ///
-    /// It returns when the added nodes serve and the removed ones may be switched off. No quorum write is lost. It can be
-    /// called on any node, repeated, and run beside other changes. [`progress`](Self::progress) shows how far it is.
+    /// It returns when the added nodes serve and the removed ones may be switched off. No quorum write is
+    /// lost. It can be called on any node, repeated, and run beside other changes.
+    /// [`progress`](Self::progress) shows how far it is.
     ///
-    /// It needs all nodes that stay or join, a majority of the current members, and a majority of each key's replicas.
-    /// Remove dead nodes together, with [`MemberChange::remove_lost_node`] if they are too many for that. If a joining
-    /// node is silent for half a minute, the members [abort the change](ProcedureError::Superseded).
+    /// It needs all nodes that stay or join, a majority of the current members, and a majority of each key's
+    /// replicas. Remove dead nodes together, with [`MemberChange::remove_lost_node`] if they are too many for
+    /// that. If a joining node is silent for half a minute, the members
+    /// [abort the change](ProcedureError::Superseded).
     ///
     /// # Cancel safety
     ///
-    /// A change that the members have agreed on completes even if the future is dropped or this node crashes. Repeat the
-    /// call to wait for it.
+    /// A change that the members have agreed on completes even if the future is dropped or this node crashes.
+    /// Repeat the call to wait for it.
     ///
     /// # Errors
     ///
@@ -109,13 +113,15 @@ impl Store {
         self.run(Procedure::Change(change)).await
     }
 
-    /// Returns when each write that was on a replica at the call is on all its replicas. All members must be up.
+    /// Returns when each write that was on a replica at the call is on all its replicas. All members must be
+    /// up.
     ///
     /// It also checks each stored record, and refetches the corrupt ones. That waits a little longer than
     /// [`Config::operation_max`](crate::Config::operation_max).
     ///
-    /// Anti-entropy does the rest in the background, and sends less: here each member gets a digest of each record of its
-    /// fellow replicas, at [`Config::fill_bytes_per_second`](crate::Config::fill_bytes_per_second).
+    /// Anti-entropy does the rest in the background, and sends less: here each member gets a digest of each
+    /// record of its fellow replicas, at
+    /// [`Config::fill_bytes_per_second`](crate::Config::fill_bytes_per_second).
     ///
     /// # Cancel safety
     ///
@@ -123,7 +129,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// A [`ProcedureError`], such as `Stalled` after a minute without progress, or `Damaged` if a record stays corrupt.
+    /// A [`ProcedureError`], such as `Stalled` after a minute without progress, or `Damaged` if a record
+    /// stays corrupt.
     #[doc(alias = "full repair")]
     pub async fn repair(&self) -> Result<Completed, ProcedureError> {
         self.run(Procedure::Repair).await

@@ -1,4 +1,5 @@
-//! Runs the operations of a keyspace handle on another process's node, for a [`Client`](crate::client::Client).
+//! Runs the operations of a keyspace handle on another process's node, for a
+//! [`Client`](crate::client::Client).
 
 mod call;
 mod error;

@@ -27,12 +27,13 @@ use crate::types::operation::{Action, Change, Done};
 
 /// One page of a key scan.
 ///
-/// A scan returns keys in byte order, each at most once. Each value is read as by a single read through the same handle.
-/// It is not a snapshot: keys that are written or deleted meanwhile may or may not appear. A session orders the values
-/// that a scan returns, but does not make it find keys that its consistency level misses.
+/// A scan returns keys in byte order, each at most once. Each value is read as by a single read through the
+/// same handle. It is not a snapshot: keys that are written or deleted meanwhile may or may not appear. A
+/// session orders the values that a scan returns, but does not make it find keys that its consistency level
+/// misses.
 ///
-/// Any member may hold keys of any range, so a page needs answers from all members, except as many as the read level
-/// lets a key's replicas be down. The zone levels count as `QUORUM` for that.
+/// Any member may hold keys of any range, so a page needs answers from all members, except as many as the
+/// read level lets a key's replicas be down. The zone levels count as `QUORUM` for that.
 ///
 /// ```
 #[doc = include_str!("doctest_setup.txt")]
@@ -54,7 +55,8 @@ use crate::types::operation::{Action, Change, Done};
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Page<V> {
-    /// Keys and values. A page can be short or empty before the end, if it covers deleted keys or large values.
+    /// Keys and values. A page can be short or empty before the end, if it covers deleted keys or large
+    /// values.
     pub entries: Vec<(Bytes, V)>,
     /// Where the next page starts, or `None` at the end of the keyspace.
     pub next: Option<Bytes>,
@@ -64,8 +66,8 @@ pub struct Page<V> {
 macro_rules! scan_range {
     ($handle:ident, $value:ty, $found:expr) => {
         impl $handle {
-            /// Returns up to `limit` keys of a range or prefix, and their values. `limit` is clamped to between 1 and
-            /// 1,000. [`KeyRange`] has an example.
+            /// Returns up to `limit` keys of a range or prefix, and their values. `limit` is clamped to
+            /// between 1 and 1,000. [`KeyRange`] has an example.
             ///
             /// # Errors
             ///
@@ -88,9 +90,9 @@ macro_rules! scan {
         scan_range!($handle, $value, $found);
 
         impl $handle {
-            /// Returns up to `limit` keys and their values, from `from` inclusive to the end of the keyspace. For a prefix,
-            /// use [`scan_range`](Self::scan_range). `limit` is clamped to between 1 and 1,000. [`Page`] has an example and
-            /// the guarantees.
+            /// Returns up to `limit` keys and their values, from `from` inclusive to the end of the keyspace.
+            /// For a prefix, use [`scan_range`](Self::scan_range). `limit` is clamped to between 1 and 1,000.
+            /// [`Page`] has an example and the guarantees.
             ///
             /// # Errors
             ///

@@ -166,10 +166,11 @@ pub(super) struct AddressBook {
     transport: Arc<dyn Transport>,
     /// The latest address of each node, and whether the transport has it from here.
     known: BTreeMap<NodeId, (String, bool)>,
-    /// Contacts each seed once it is up. The stored addresses may be out of date, and the handshake that follows the
-    /// answer shows if the seed is of another cluster.
+    /// Contacts each seed once it is up. The stored addresses may be out of date, and the handshake that
+    /// follows the answer shows if the seed is of another cluster.
     _dialling: JoinSet<()>,
-    /// Whether the transport has its addresses from the search behind a name, so that a node's new one replaces them.
+    /// Whether the transport has its addresses from the search behind a name, so that a node's new one
+    /// replaces them.
     has_searched: bool,
 }
 

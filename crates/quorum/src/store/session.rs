@@ -9,7 +9,8 @@ use crate::types::session::Token;
 
 /// A client session with read-your-writes, monotonic reads and causal order. Clones share the session.
 ///
-/// Concurrent operations of one session are not ordered. [`Token`] gives the limits and the cost in availability.
+/// Concurrent operations of one session are not ordered. [`Token`] gives the limits and the cost in
+/// availability.
 ///
 /// ```
 #[doc = include_str!("doctest_setup.txt")]
@@ -42,10 +43,11 @@ impl Session {
 
     /// Makes the session and its clones return an error where they could not detect a lost write.
     ///
-    /// A token tracks 16 versions that no quorum holds yet. With more, as after many weak writes in a partition, it
-    /// [overflows](Token::has_overflowed). By default the session then logs a warning and reads the evicted keys from
-    /// all replicas. A strict session fails its next operation with [`Error::SessionExpired`] instead, and continues
-    /// without the evicted versions. The setting is not part of the token.
+    /// A token tracks 16 versions that no quorum holds yet. With more, as after many weak writes in a
+    /// partition, it [overflows](Token::has_overflowed). By default the session then logs a warning and reads
+    /// the evicted keys from all replicas. A strict session fails its next operation with
+    /// [`Error::SessionExpired`] instead, and continues without the evicted versions. The setting is not part
+    /// of the token.
     ///
     /// ```
     #[doc = include_str!("doctest_setup.txt")]
@@ -89,8 +91,8 @@ impl Session {
         Ok(state.token.clone())
     }
 
-    /// Adopts the token that an operation returned, which may have dropped versions. If another operation finished
-    /// meanwhile, the tokens are merged.
+    /// Adopts the token that an operation returned, which may have dropped versions. If another operation
+    /// finished meanwhile, the tokens are merged.
     pub(super) fn advance(&self, given: &Token, now: Token) {
         let token = &mut self.lock().token;
         if *token == *given {

@@ -114,12 +114,12 @@ impl Builder {
     /// For most clusters: finds the node's cluster behind a name, or forms one. All nodes get the same seed,
     /// on every start.
     ///
-    /// With empty storage, [`start`](Self::start) waits until a member answers or enough empty processes have met, so
-    /// start those at the same time. A node that the cluster lacks then adds itself; wait with [`Store::ready`]. One that
-    /// was removed does not. A restart needs no other process to be up.
+    /// With empty storage, [`start`](Self::start) waits until a member answers or enough empty processes have
+    /// met, so start those at the same time. A node that the cluster lacks then adds itself; wait with
+    /// [`Store::ready`]. One that was removed does not. A restart needs no other process to be up.
     ///
-    /// It replaces [`seeds`](Self::seeds) and [`Config::start`]. [`Config::view`] gives only this node's host and zone,
-    /// and the replication factor of a new cluster.
+    /// It replaces [`seeds`](Self::seeds) and [`Config::start`]. [`Config::view`] gives only this node's host
+    /// and zone, and the replication factor of a new cluster.
     ///
     /// ```
     /// # use quorate_quorum::*;
@@ -144,8 +144,8 @@ impl Builder {
         self
     }
 
-    /// Has a node with a [`seed`](Self::seed) replace lost members, and follow the seed's size and the configured replication factor.
-    /// It is only for `quorate::Cluster`.
+    /// Has a node with a [`seed`](Self::seed) replace lost members, and follow the seed's size and the
+    /// configured replication factor. It is only for `quorate::Cluster`.
     #[cfg(feature = "procedures")]
     #[doc(hidden)]
     #[must_use]
@@ -157,8 +157,9 @@ impl Builder {
     /// For a cluster in which an operator admits each node: sets the addresses of running nodes, from which
     /// new storage learns the view and the members' addresses.
     ///
-    /// With any seed, [`Config::view`] is ignored, and new storage joins whatever [`Config::start`] says. The node is no
-    /// member until [`Store::add_node`], unless it replaces a member's disk. A restart does not need the seeds to be up.
+    /// With any seed, [`Config::view`] is ignored, and new storage joins whatever [`Config::start`] says. The
+    /// node is no member until [`Store::add_node`], unless it replaces a member's disk. A restart does not
+    /// need the seeds to be up.
     ///
     /// The first node of a cluster can have none, so it needs a configuration of its own.
     /// [`seed`](Self::seed) avoids that.
@@ -170,15 +171,16 @@ impl Builder {
         self
     }
 
-    /// Sets the protocol ID, so that several stores can share a transport. A store with another ID than the default serves
-    /// clients only if it has a [`client_protocol`](Self::client_protocol).
+    /// Sets the protocol ID, so that several stores can share a transport. A store with another ID than the
+    /// default serves clients only if it has a [`client_protocol`](Self::client_protocol).
     #[must_use]
     pub fn protocol(mut self, protocol: ProtocolId) -> Self {
         self.protocol = protocol;
         self
     }
 
-    /// Sets the protocol ID on which the store serves [clients](crate::client). Default: [`CLIENT_PROTOCOL`](crate::client::CLIENT_PROTOCOL).
+    /// Sets the protocol ID on which the store serves [clients](crate::client). Default:
+    /// [`CLIENT_PROTOCOL`](crate::client::CLIENT_PROTOCOL).
     #[must_use]
     pub fn client_protocol(mut self, protocol: ProtocolId) -> Self {
         self.client_protocol = Some(protocol);
@@ -207,10 +209,11 @@ impl Builder {
         self
     }
 
-    /// Sets a failure detector that watches the nodes of the current view. It replaces [`liveness`](Self::liveness).
+    /// Sets a failure detector that watches the nodes of the current view. It replaces
+    /// [`liveness`](Self::liveness).
     ///
-    /// All nodes need one, because it also sends their heartbeats. Operations that need a suspected node then fail
-    /// immediately instead of timing out.
+    /// All nodes need one, because it also sends their heartbeats. Operations that need a suspected node then
+    /// fail immediately instead of timing out.
     ///
     /// ```
     /// # use quorate_quorum::*;
@@ -249,8 +252,9 @@ impl Builder {
 
     /// Sets whether typed values may be written in the self-describing encoding. Default: `true`.
     ///
-    /// While one member sets `false`, it and the nodes that have met it write bincode. Use that to keep the way back to
-    /// release 0.1.1 open, or if the application decodes typed values from their bytes. Both encodings are always read.
+    /// While one member sets `false`, it and the nodes that have met it write bincode. Use that to keep the
+    /// way back to release 0.1.1 open, or if the application decodes typed values from their bytes. Both
+    /// encodings are always read.
     #[must_use]
     pub fn self_describing_values(mut self, allowed: bool) -> Self {
         self.self_describing = allowed;
@@ -258,8 +262,8 @@ impl Builder {
     }
 
     /// Declares that a keyspace's merge function reads both encodings of typed values, as
-    /// [`SelfDescribing::decode_checked`](quorate_transport::SelfDescribing::decode_checked) does. Otherwise a keyspace
-    /// with a merge function stays in bincode. Deploy that function to all nodes first.
+    /// [`SelfDescribing::decode_checked`](quorate_transport::SelfDescribing::decode_checked) does. Otherwise
+    /// a keyspace with a merge function stays in bincode. Deploy that function to all nodes first.
     ///
     /// A new keyspace needs no declaration: use [`Keyspace::merged_as`](crate::Keyspace::merged_as).
     #[cfg(feature = "typed")]
@@ -272,7 +276,8 @@ impl Builder {
 
     /// Sets the log for hinted handoff. Stores cannot share a log.
     ///
-    /// By default, hints are kept in the storage under keyspace `0xffff_ff48`, or in memory if the application uses it.
+    /// By default, hints are kept in the storage under keyspace `0xffff_ff48`, or in memory if the
+    /// application uses it.
     #[must_use]
     pub fn hints(mut self, hints: impl HintLog) -> Self {
         self.hints = Some(Box::new(hints));
@@ -295,9 +300,9 @@ impl Builder {
     ///
     /// # Errors
     ///
-    /// Fails if the configuration is invalid or does not fit the transport, the storage cannot be read, the protocol ID
-    /// is in use, new storage finds no cluster through its seeds in time, or the system's random number generator fails. Nothing is
-    /// left running.
+    /// Fails if the configuration is invalid or does not fit the transport, the storage cannot be read, the
+    /// protocol ID is in use, new storage finds no cluster through its seeds in time, or the system's random
+    /// number generator fails. Nothing is left running.
     pub async fn start(self) -> Result<Store, StartError> {
         self.start_boxed().await
     }

@@ -23,21 +23,23 @@ use crate::types::operation::Context;
 
 /// A keyspace handle `H` whose values are of type `T`. Cloning is cheap.
 ///
-/// Set the level, timeout and session before calling `typed`. Each method behaves like the one on `H`, and can also fail
-/// with [`StoreError::Codec`].
+/// Set the level, timeout and session before calling `typed`. Each method behaves like the one on `H`, and
+/// can also fail with [`StoreError::Codec`].
 ///
-/// Values are stored as [`SelfDescribing`](quorate_transport::SelfDescribing), so `T` may gain fields with defaults,
-/// reorder fields and gain variants. A value that does not decode from its own encoding is rejected before it is written.
-/// Writing back a value whose stored fields `T` lacks would lose them, so set the [`schema`](Self::schema) to [`Schema::exact`].
+/// Values are stored as [`SelfDescribing`](quorate_transport::SelfDescribing), so `T` may gain fields with
+/// defaults, reorder fields and gain variants. A value that does not decode from its own encoding is rejected
+/// before it is written. Writing back a value whose stored fields `T` lacks would lose them, so set the
+/// [`schema`](Self::schema) to [`Schema::exact`].
 ///
 /// # Values in bincode
 ///
-/// Release 0.1.1 stored bincode, which has no field names. A handle whose schema is not exact still reads it, and
-/// writes it in these cases:
+/// Release 0.1.1 stored bincode, which has no field names. A handle whose schema is not exact still reads it,
+/// and writes it in these cases:
 ///
 /// - Not all members [support the new encoding](super::Store::writes_self_describing) yet, or one
 ///   [holds it off](super::Builder::self_describing_values).
-/// - The keyspace has a merge function over bytes that is not [declared to read it](super::Builder::self_describing_merge).
+/// - The keyspace has a merge function over bytes that is not
+///   [declared to read it](super::Builder::self_describing_merge).
 /// - Only bincode fits the value into `Config::value_bytes_max`, or decodes it again.
 ///
 /// Do not change `T` until [`count_bincode`](Self::count_bincode) returns zero. The
@@ -79,8 +81,8 @@ macro_rules! typed {
         }
 
         impl<T: Serialize + DeserializeOwned> Typed<$handle, T> {
-            /// Returns up to `limit` keys of a range or prefix, and their values. A value that is not a `T` fails only its own
-            /// entry, with [`StoreError::Codec`].
+            /// Returns up to `limit` keys of a range or prefix, and their values. A value that is not a `T`
+            /// fails only its own entry, with [`StoreError::Codec`].
             #[doc(alias = "scan_prefix")]
             pub async fn scan_range(
                 &self,
@@ -95,8 +97,8 @@ macro_rules! typed {
                 Ok(RangePage { entries: entries.collect(), rest })
             }
 
-            /// Returns up to `limit` keys and their values, from `from` inclusive to the end of the keyspace. A value that is
-            /// not a `T` fails the page, unlike with [`scan_range`](Self::scan_range).
+            /// Returns up to `limit` keys and their values, from `from` inclusive to the end of the keyspace.
+            /// A value that is not a `T` fails the page, unlike with [`scan_range`](Self::scan_range).
             pub async fn scan(
                 &self,
                 from: impl Into<Bytes>,
@@ -114,11 +116,12 @@ macro_rules! typed {
 }
 
 impl<H, T> Typed<H, T> {
-    /// Sets what a read does with stored fields that `T` lacks. [`Schema::exact`] fails it with [`StoreError::Codec`]. The default
-    /// is lenient, and logs a warning.
+    /// Sets what a read does with stored fields that `T` lacks. [`Schema::exact`] fails it with
+    /// [`StoreError::Codec`]. The default is lenient, and logs a warning.
     ///
-    /// An exact handle also neither writes nor reads [bincode](Self#values-in-bincode). So the keyspace's merge function, if it has
-    /// one, must read the self-describing encoding, as that of [`Keyspace::merged_as`](crate::Keyspace::merged_as) does.
+    /// An exact handle also neither writes nor reads [bincode](Self#values-in-bincode). So the keyspace's
+    /// merge function, if it has one, must read the self-describing encoding, as that of
+    /// [`Keyspace::merged_as`](crate::Keyspace::merged_as) does.
     #[must_use]
     pub fn schema(self, schema: Schema) -> Self {
         Self { schema, ..self }
@@ -172,7 +175,8 @@ impl<T: Serialize + DeserializeOwned> Typed<LastWriter, T> {
         value: &T,
         ttl: Duration,
     ) -> Result<(), StoreError> {
-        // A rewrite of bincode would drop the expiry. Members that support expiry all read the other encoding.
+        // A rewrite of bincode would drop the expiry. Members that support expiry all read the other
+        // encoding.
         let writer = self.handle.0.writer(self.schema).await?.without_bincode();
         LastWriter(writer.handle.clone()).put_with_ttl(key, writer.encode(value)?, ttl).await
     }
@@ -220,9 +224,10 @@ impl<T: Serialize + DeserializeOwned> Typed<Consensus, T> {
 
     /// Sets the value to `new` if it equals `expected`, and returns whether it did. `None` means absent.
     ///
-    /// The stored value is decoded as a `T` and [compared](quorate_transport::SelfDescribing::equal) with `expected`, so
-    /// its encoding and the order of a `HashMap` do not matter. If only those differ, the call takes another round. A
-    /// value that is not a `T`, or that the [`schema`](Self::schema) refuses, equals nothing.
+    /// The stored value is decoded as a `T` and [compared](quorate_transport::SelfDescribing::equal) with
+    /// `expected`, so its encoding and the order of a `HashMap` do not matter. If only those differ, the call
+    /// takes another round. A value that is not a `T`, or that the [`schema`](Self::schema) refuses, equals
+    /// nothing.
     pub async fn compare_and_set(
         &self,
         key: impl Into<Bytes>,

@@ -12,7 +12,8 @@ use crate::types::record::{Record, Stored};
 
 /// # Checksums
 impl Store {
-    /// Reads all records of this node, checks their checksums, and returns their number. It changes nothing, and asks no peer.
+    /// Reads all records of this node, checks their checksums, and returns their number. It changes nothing,
+    /// and asks no peer.
     ///
     /// # Cancel safety
     ///
@@ -20,8 +21,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`StorageError::Damaged`] names the first corrupt record, which [`repair`](Self::repair) refetches. Also fails if the
-    /// storage cannot be read, or the node has stopped.
+    /// [`StorageError::Damaged`] names the first corrupt record, which [`repair`](Self::repair) refetches.
+    /// Also fails if the storage cannot be read, or the node has stopped.
     #[doc(alias("scrub", "fsck"))]
     pub async fn verify(&self) -> Result<u64, StorageError> {
         let mut records = 0;

@@ -34,8 +34,8 @@ use crate::types::view::{Strategy, View, ZonedRendezvous};
 /// | [`value_bytes_max`](Self::value_bytes_max) | for values over 512 KiB, with `record_bytes_max` |
 /// | [`drift_max`](Self::drift_max) | if the nodes' clocks may differ by over 500 ms |
 ///
-/// Use the same `view`, `strategy` and `keyspaces` on all nodes, except that with a seed, each `view` has only
-/// its own node. Nodes compare them and report a difference as
+/// Use the same `view`, `strategy` and `keyspaces` on all nodes, except that with a seed, each `view` has
+/// only its own node. Nodes compare them and report a difference as
 /// [`Event::Mismatch`](crate::status::Event::Mismatch). A node does not start if they contradict its stored
 /// records.
 ///
@@ -52,8 +52,8 @@ use crate::types::view::{Strategy, View, ZonedRendezvous};
 pub struct Config {
     /// This node's ID.
     pub node: NodeId,
-    /// The initial membership, used unless the storage holds a newer view. Do not edit it to add or remove nodes:
-    /// follow the two steps described at [`View`].
+    /// The initial membership, used unless the storage holds a newer view. Do not edit it to add or remove
+    /// nodes: follow the two steps described at [`View`].
     pub view: View,
     /// Whether a node with empty storage bootstraps a cluster or joins one. Default: [`Start::Join`]. Without
     /// `Builder::seed`, the initial members need [`Start::Found`], or they wait for each other forever.
@@ -72,36 +72,36 @@ pub struct Config {
     pub ask: AskFirst,
     /// Initial retransmission interval. Default: 100 ms; minimum: 1 ms.
     ///
-    /// Use about ten times the usual response time. A write waits this long again for each 64 KiB. From an operation's
-    /// second resend on, the wait doubles, up to eight times its initial length. A large message is not repeated while
-    /// it is in flight.
+    /// Use about ten times the usual response time. A write waits this long again for each 64 KiB. From an
+    /// operation's second resend on, the wait doubles, up to eight times its initial length. A large message
+    /// is not repeated while it is in flight.
     ///
     /// A starting node waits five times this long for its peers' handshakes, within 50 to 500 ms.
     pub resend_after: Duration,
     /// Upper bound on an operation's timeout. Default: 30 s; minimum: 1 ms.
     pub operation_max: Duration,
-    /// Maximum operations that this node coordinates at once. Each holds its value and a few hundred bytes. Default:
-    /// 16,384; minimum: 1.
+    /// Maximum operations that this node coordinates at once. Each holds its value and a few hundred bytes.
+    /// Default: 16,384; minimum: 1.
     pub operations_max: usize,
     /// Maximum coordinator requests queued at this replica, across all keys. Default: 65,536; minimum: 1.
     pub requests_max: usize,
     /// Maximum value size in bytes, up to 1 GiB. Default: 512 KiB, or less with more than three replicas.
     pub value_bytes_max: usize,
-    /// Maximum record size in bytes, including all siblings. Range: `value_bytes_max` + 1 KiB to 1 GiB. Default: 640
-    /// KiB, or less with more than three replicas.
+    /// Maximum record size in bytes, including all siblings. Range: `value_bytes_max` + 1 KiB to 1 GiB.
+    /// Default: 640 KiB, or less with more than three replicas.
     ///
-    /// Concurrent causal writes can merge into a record of `2 * replicas` times this size. Startup checks that such a
-    /// record fits the transport's [`body_max`](quorate_transport::Transport::body_max).
+    /// Concurrent causal writes can merge into a record of `2 * replicas` times this size. Startup checks
+    /// that such a record fits the transport's [`body_max`](quorate_transport::Transport::body_max).
     pub record_bytes_max: usize,
-    /// Maximum siblings per key; a write that would add more is rejected. A merge function keeps the count low.
-    /// Default: 64; range: 1 to 65,535.
+    /// Maximum siblings per key; a write that would add more is rejected. A merge function keeps the count
+    /// low. Default: 64; range: 1 to 65,535.
     pub siblings_max: usize,
     /// Maximum clock skew for last-writer-wins timestamps. Default: 500 ms; maximum: 1 hour.
     ///
-    /// Replicas reject a timestamp further in the future, because it would win over all writes until that time. A node
-    /// with a faster clock can still store such a write locally and return it to readers. Once its clock is corrected,
-    /// it takes the other replicas' value, and a write that only it acknowledged at [`Level::ONE`](crate::Level::ONE)
-    /// is lost.
+    /// Replicas reject a timestamp further in the future, because it would win over all writes until that
+    /// time. A node with a faster clock can still store such a write locally and return it to readers. Once
+    /// its clock is corrected, it takes the other replicas' value, and a write that only it acknowledged at
+    /// [`Level::ONE`](crate::Level::ONE) is lost.
     ///
     /// After a restart, the first last-writer-wins write waits up to this long plus 200 ms.
     #[doc(alias = "clock skew")]
@@ -110,11 +110,13 @@ pub struct Config {
     pub anti_entropy: Option<AntiEntropy>,
     /// Tombstone grace period: the minimum age at which a tombstone that all replicas hold is purged.
     ///
-    /// It must outlast anything that can still carry the deleted value: hints, operations and messages in flight, plus
-    /// clock skew. Default: 24 hours. Must be at least 1 s and longer than [`operation_max`](Self::operation_max).
+    /// It must outlast anything that can still carry the deleted value: hints, operations and messages in
+    /// flight, plus clock skew. Default: 24 hours. Must be at least 1 s and longer than
+    /// [`operation_max`](Self::operation_max).
     #[doc(alias("gc_grace_seconds", "tombstone grace period"))]
     pub tombstones_after: Duration,
-    /// Rate limit for incoming state transfer and for scans of the local storage. Default: 32 MiB/s; minimum: 1 KiB/s.
+    /// Rate limit for incoming state transfer and for scans of the local storage. Default: 32 MiB/s; minimum:
+    /// 1 KiB/s.
     pub fill_bytes_per_second: u64,
     /// Record bytes per state transfer request. Default: 256 KiB; minimum: 1 KiB.
     pub fill_bytes_max: u32,
@@ -133,8 +135,8 @@ impl Config {
     /// For one node, as in a test: the configuration of a cluster that starts with this node alone, and keeps
     /// three replicas once it has grown.
     ///
-    /// On new storage, it bootstraps that cluster, also after a lost disk. For a cluster that will have more nodes, use
-    /// [`for_node`](Self::for_node) and `Builder::seed`.
+    /// On new storage, it bootstraps that cluster, also after a lost disk. For a cluster that will have more
+    /// nodes, use [`for_node`](Self::for_node) and `Builder::seed`.
     pub fn single_node(member: impl Into<crate::types::view::Member>) -> Self {
         Self { start: Start::Found, ..Self::for_node(member) }
     }
@@ -289,17 +291,17 @@ pub(crate) fn reply_timeout(resend_after: Duration, bytes: usize) -> Duration {
     resend_after.saturating_mul(1 + (bytes >> 16) as u32)
 }
 
-/// The factor by which a causal record can exceed one replica's limit when all replicas accept writes concurrently. A
-/// membership change doubles the replicas.
+/// The factor by which a causal record can exceed one replica's limit when all replicas accept writes
+/// concurrently. A membership change doubles the replicas.
 pub(crate) fn unions(replicas: u8) -> usize {
     2 * usize::from(replicas.max(1))
 }
 
 /// Anti-entropy settings: replicas periodically compare their records and exchange the differences.
 ///
-/// A node keeps summaries for at most 16,384 replica sets. Keys of further sets rely on hints and read repair.
-/// [`ZonedRendezvous`] can exceed the limit from about 180 members with three replicas, or 28 members with five. A
-/// [`Placed`](crate::view::Placed) ring or slot table produces fewer sets.
+/// A node keeps summaries for at most 16,384 replica sets. Keys of further sets rely on hints and read
+/// repair. [`ZonedRendezvous`] can exceed the limit from about 180 members with three replicas, or 28 members
+/// with five. A [`Placed`](crate::view::Placed) ring or slot table produces fewer sets.
 #[doc(alias = "anti-entropy")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(
@@ -308,21 +310,21 @@ pub(crate) fn unions(replicas: u8) -> usize {
     serde(default, deny_unknown_fields)
 )]
 pub struct AntiEntropy {
-    /// Interval between comparisons of each pair of replicas. Replicas that agree exchange one message each way per
-    /// replica set. Default: 10 s; range: 1 ms to 1 year.
+    /// Interval between comparisons of each pair of replicas. Replicas that agree exchange one message each
+    /// way per replica set. Default: 10 s; range: 1 ms to 1 year.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub every: Duration,
     /// Rate limit for the records that this node sends, on the bulk lane. Default: 8 MiB/s; minimum: 1 KiB/s.
     pub bytes_per_second: u64,
-    /// Approximate memory for summaries, in addition to the key and about 60 bytes per record. Default: 4 MiB; minimum:
-    /// 4 KiB.
+    /// Approximate memory for summaries, in addition to the key and about 60 bytes per record. Default: 4
+    /// MiB; minimum: 4 KiB.
     ///
-    /// If replicas differ by more than the summaries can decode, the comparison computes larger ones in slices of about
-    /// 1 ms. That costs CPU time and up to 11 bytes per shared record. Raise this if replicas often miss that many
-    /// writes.
+    /// If replicas differ by more than the summaries can decode, the comparison computes larger ones in
+    /// slices of about 1 ms. That costs CPU time and up to 11 bytes per shared record. Raise this if replicas
+    /// often miss that many writes.
     pub sums_bytes: usize,
-    /// Key of the record hashes, which must be the same on all nodes. Default: zeros. Use random bytes if keys or
-    /// values are untrusted, to prevent crafted collisions.
+    /// Key of the record hashes, which must be the same on all nodes. Default: zeros. Use random bytes if
+    /// keys or values are untrusted, to prevent crafted collisions.
     pub secret: [u8; 16],
 }
 
@@ -347,8 +349,8 @@ pub enum Start {
     /// Most programs use `Builder::seed` instead, which can stay in the config.
     #[doc(alias = "bootstrap")]
     Found,
-    /// Join as a new node or after losing the storage. The node catches up by state transfer before it serves reads or
-    /// votes.
+    /// Join as a new node or after losing the storage. The node catches up by state transfer before it serves
+    /// reads or votes.
     Join,
 }
 
@@ -357,8 +359,8 @@ pub enum Start {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum Repair {
-    /// Update a quorum before returning, so that quorum reads are monotonic. Costs one more round trip when replicas
-    /// differ.
+    /// Update a quorum before returning, so that quorum reads are monotonic. Costs one more round trip when
+    /// replicas differ.
     Blocking,
     /// Return first, then update the stale replicas.
     Background,
@@ -395,16 +397,18 @@ pub enum Hedge {
     /// After a fixed delay.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     After(Duration),
-    /// After the 95th percentile of the last 30 s of response times. The 99th would be set by the stalls themselves
-    /// when 1% of replies stall.
+    /// After the 95th percentile of the last 30 s of response times. The 99th would be set by the stalls
+    /// themselves when 1% of replies stall.
     Live {
-        /// Maximum percentage of reads that hedge, from 1 to 100. It limits the extra load when all replicas are slow.
+        /// Maximum percentage of reads that hedge, from 1 to 100. It limits the extra load when all replicas
+        /// are slow.
         percent_max: u8,
     },
 }
 
 impl Hedge {
-    /// Hedges at the 95th percentile, for at most 15% of reads. About 10% of reads from two replicas see a late reply.
+    /// Hedges at the 95th percentile, for at most 15% of reads. About 10% of reads from two replicas see a
+    /// late reply.
     pub const LIVE: Self = Self::Live { percent_max: 15 };
 }
 
@@ -418,10 +422,11 @@ impl Hedge {
 pub struct HintLimits {
     /// Maximum bytes of hints. Further writes reach the replica by anti-entropy. Default: 64 MiB.
     pub bytes_max: u64,
-    /// Age at which a hint is dropped. A `Store` logs the count as a warning whenever it doubles. Default: 3 hours.
+    /// Age at which a hint is dropped. A `Store` logs the count as a warning whenever it doubles. Default: 3
+    /// hours.
     ///
-    /// It must be less than [`Config::tombstones_after`] minus [`Config::operation_max`] minus the [`Config::hand_off`]
-    /// delay, or a hint could restore a deleted value.
+    /// It must be less than [`Config::tombstones_after`] minus [`Config::operation_max`] minus the
+    /// [`Config::hand_off`] delay, or a hint could restore a deleted value.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub life: Duration,
     /// Replay rate limit. Default: 4 MiB/s; minimum: 1 KiB/s.
@@ -441,8 +446,8 @@ impl Default for HintLimits {
 pub enum HandOff {
     /// Store no hints; rely on read repair and anti-entropy.
     Never,
-    /// The coordinator stores a hint for each replica that is still silent after this delay. Hints do not count toward
-    /// the consistency level.
+    /// The coordinator stores a hint for each replica that is still silent after this delay. Hints do not
+    /// count toward the consistency level.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     After(Duration),
 }

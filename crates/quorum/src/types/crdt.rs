@@ -26,7 +26,8 @@ pub(crate) enum DataType {
 impl DataType {
     pub(crate) const ALL: [Self; 3] = [Self::Set, Self::Map, Self::Counter];
 
-    /// The merge function that marks a keyspace of this type. `Keyspace` is a released type that cannot gain a field.
+    /// The merge function that marks a keyspace of this type. `Keyspace` is a released type that cannot gain
+    /// a field.
     pub(crate) const fn marker(self) -> MergeFn {
         match self {
             Self::Set => marker_of_set,
@@ -49,7 +50,8 @@ impl DataType {
     }
 }
 
-// Each marker needs one address of its own, so it is not inlined into other crates, and its body differs from the others.
+// Each marker needs one address of its own, so it is not inlined into other crates, and its body differs from
+// the others.
 
 #[inline(never)]
 fn marker_of_set(_: &[u8], _: &[u8]) -> Bytes {

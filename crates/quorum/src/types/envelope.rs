@@ -1,7 +1,8 @@
 //! The typed messages that the protocol logic sends and receives.
 //!
-//! The public [`Message`](crate::protocol::Message) is frozen at wire format 1, so [`compat`] converts at the node's edge. To
-//! extend the protocol, add a [`Version`], and send new payloads only to peers that have announced it.
+//! The public [`Message`](crate::protocol::Message) is frozen at wire format 1, so [`compat`] converts at the
+//! node's edge. To extend the protocol, add a [`Version`], and send new payloads only to peers that have
+//! announced it.
 
 pub(crate) mod addresses;
 pub(crate) mod compat;

@@ -13,8 +13,8 @@ use crate::types::keyspace::Manner;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Too few replicas are alive to meet the consistency level. For a sloppy write, fallback nodes count too. Nothing
-    /// was sent.
+    /// Too few replicas are alive to meet the consistency level. For a sloppy write, fallback nodes count
+    /// too. Nothing was sent.
     #[error("not enough replicas: {alive} of {needed} required are alive; nothing was sent, so retry later")]
     Unavailable {
         /// Replicas not suspected of failure.
@@ -22,8 +22,8 @@ pub enum Error {
         /// Replicas required by the consistency level.
         needed: usize,
     },
-    /// Too few replicas acknowledged in time. The write is not rolled back: it may have taken effect, or repair may
-    /// spread it later. Read before retrying.
+    /// Too few replicas acknowledged in time. The write is not rolled back: it may have taken effect, or
+    /// repair may spread it later. Read before retrying.
     #[doc(alias = "write timeout")]
     #[error(
         "write outcome unknown: {acked} of {needed} required replicas acknowledged; it may still take effect, so \
@@ -74,9 +74,9 @@ pub enum Error {
     /// The deadline passed before the operation started. Nothing was sent.
     #[error("operation not started: its deadline had already passed; retry with a longer timeout")]
     TooLate,
-    /// The session has seen a version that it can no longer guarantee. No replica holds it, because it was lost or was
-    /// deleted and purged, or a strict session's token has overflowed. The session no longer requires the version, so
-    /// a retry can return an older value. Nothing was changed.
+    /// The session has seen a version that it can no longer guarantee. No replica holds it, because it was
+    /// lost or was deleted and purged, or a strict session's token has overflowed. The session no longer
+    /// requires the version, so a retry can return an older value. Nothing was changed.
     #[error(
         "the session has seen a version that no replica holds any more, or more unreplicated versions than it can \
          track; the operation had no effect, and a retry may see an older value"
@@ -93,8 +93,8 @@ pub enum Error {
         field: &'static str,
     },
     /// Too few replicas acknowledged a last-writer-wins write, because the coordinator's clock is more than
-    /// [`Config::drift_max`](crate::Config::drift_max) ahead of theirs. As after [`Indeterminate`](Self::Indeterminate), the write
-    /// may still take effect.
+    /// [`Config::drift_max`](crate::Config::drift_max) ahead of theirs. As after
+    /// [`Indeterminate`](Self::Indeterminate), the write may still take effect.
     #[doc(alias = "clock skew")]
     #[error(
         "write outcome unknown: {acked} of {needed} required replicas acknowledged, because the coordinator's clock is \
@@ -120,8 +120,9 @@ pub enum Error {
         /// The feature.
         feature: &'static str,
     },
-    /// A last-writer-wins write has lost to a value that was stored before it began, because the coordinator's clock is more than
-    /// [`Config::drift_max`](crate::Config::drift_max) behind most members' clocks. Some replicas may have stored the write.
+    /// A last-writer-wins write has lost to a value that was stored before it began, because the
+    /// coordinator's clock is more than [`Config::drift_max`](crate::Config::drift_max) behind most members'
+    /// clocks. Some replicas may have stored the write.
     #[error(
         "write outcome unknown: {acked} of {needed} required replicas acknowledged, because the coordinator's clock is \
          {behind:.1?} behind the others, which exceeds `Config::drift_max`; synchronize the clocks, or write through another node"
@@ -135,9 +136,9 @@ pub enum Error {
         /// The difference between the clocks, at their last comparison.
         behind: Duration,
     },
-    /// The coordinator has refused a last-writer-wins write, because its clock differs from most members' clocks by more than
-    /// [`Config::drift_max`](crate::Config::drift_max). Nothing was stored. A remote client tries the other
-    /// nodes, and reports this error as [`Refusal::Drift`].
+    /// The coordinator has refused a last-writer-wins write, because its clock differs from most members'
+    /// clocks by more than [`Config::drift_max`](crate::Config::drift_max). Nothing was stored. A remote
+    /// client tries the other nodes, and reports this error as [`Refusal::Drift`].
     #[error(
         "write refused with no effect: the coordinator's clock is {drift:.1?} {} the others, which exceeds \
          `Config::drift_max`; synchronize the clocks, or write through another node",
@@ -187,8 +188,9 @@ pub enum Refusal {
     /// The two nodes disagree on a node's store ID. The replica sends its roster.
     #[error("the coordinator and the replica disagree on a node's store ID; retry")]
     StaleRoster,
-    /// The replica is new or lost its storage, and is waiting for state transfer. If all replicas of a new cluster
-    /// report this, bootstrap it with `Builder::seed` or [`Start::Found`](crate::config::Start::Found).
+    /// The replica is new or lost its storage, and is waiting for state transfer. If all replicas of a new
+    /// cluster report this, bootstrap it with `Builder::seed` or
+    /// [`Start::Found`](crate::config::Start::Found).
     #[error(
         "the replica is waiting for state transfer; retry later, or bootstrap the cluster if it is new \
          (`Start::Found`, on empty storage only)"
@@ -206,8 +208,8 @@ pub enum Refusal {
     /// The replica's queue is full.
     #[error("the replica is overloaded; retry later")]
     Overloaded,
-    /// A timestamp is more than [`Config::drift_max`](crate::Config::drift_max) in the future, or the coordinator's clock is wrong
-    /// by more than that.
+    /// A timestamp is more than [`Config::drift_max`](crate::Config::drift_max) in the future, or the
+    /// coordinator's clock is wrong by more than that.
     #[error("a timestamp or clock is off by more than `Config::drift_max`; synchronize the nodes' clocks")]
     Drift,
     /// The record would have too many siblings or bytes.
@@ -231,8 +233,8 @@ pub enum Refusal {
     /// The record changed during the operation.
     #[error("the record changed during the operation; retry")]
     Changed,
-    /// The cluster was restored, and the replica has yet to merge the sets, maps and counters of another replica of the key. An update
-    /// could be lost until then.
+    /// The cluster was restored, and the replica has yet to merge the sets, maps and counters of another
+    /// replica of the key. An update could be lost until then.
     #[error(
         "the replica was restored from a backup, and is waiting to merge the other replicas' sets, maps and counters; retry later, \
          and start or remove any member that is down"

@@ -21,8 +21,8 @@ pub enum Input {
     },
     /// The timer fired. Early or late delivery is safe.
     Deadline,
-    /// The wall clock, as time since the Unix epoch. Send it at startup and about once a second; the node extrapolates
-    /// in between. Last-writer-wins writes fail until the first reading.
+    /// The wall clock, as time since the Unix epoch. Send it at startup and about once a second; the node
+    /// extrapolates in between. Last-writer-wins writes fail until the first reading.
     Wall(Time),
     /// A client operation, answered by exactly one [`Output::Reply`].
     Operate {
@@ -67,8 +67,8 @@ pub enum Input {
     },
     /// A new membership view; older views are ignored. [`View`] says when it takes effect.
     View(View),
-    /// Stop waiting for a node that is dead or has also lost its storage, as `Store::forsake` does. Writes that only the
-    /// lost nodes held are given up, even if a quorum acknowledged them.
+    /// Stop waiting for a node that is dead or has also lost its storage, as `Store::forsake` does. Writes
+    /// that only the lost nodes held are given up, even if a quorum acknowledged them.
     Forsake(NodeId),
     /// The failure detector's verdict on a node changed.
     Suspicion {
@@ -91,7 +91,8 @@ pub enum Output {
         /// The transport lane to use.
         urgency: Urgency,
     },
-    /// Write the batch, sync, then send [`Input::Persisted`]. Keep writes in order, and stop the node if one fails.
+    /// Write the batch, sync, then send [`Input::Persisted`]. Keep writes in order, and stop the node if one
+    /// fails.
     Persist {
         /// The ID to report on completion.
         id: WriteId,
@@ -122,7 +123,8 @@ pub enum Output {
         owner: NodeId,
         /// The key.
         key: Key,
-        /// The record. A later hint for the same replica and key must be stored too or merged, not substituted.
+        /// The record. A later hint for the same replica and key must be stored too or merged, not
+        /// substituted.
         record: Bytes,
     },
     /// The result of an [`Input::Replay`].
@@ -147,7 +149,8 @@ pub enum Output {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ScanId(pub u64);
 
-/// Identifies a hint within a process incarnation. The node assigns it for storing, the hint queue for replay.
+/// Identifies a hint within a process incarnation. The node assigns it for storing, the hint queue for
+/// replay.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct HintId(pub u64);
 
@@ -156,7 +159,8 @@ pub struct HintId(pub u64);
 pub enum Delivery {
     /// The target stored the record. If it no longer replicates the key, a current replica did.
     Done,
-    /// The target rejected this hint and would do so again: the keyspace is unknown or the record is too large.
+    /// The target rejected this hint and would do so again: the keyspace is unknown or the record is too
+    /// large.
     Refused,
     /// The target did not answer, or cannot accept hints now.
     Unanswered,
@@ -193,7 +197,8 @@ pub(crate) const STATE_LOSSES: StateName = StateName(13);
 pub(crate) const STATE_ADDRESSES: StateName = StateName(14);
 /// The keys that may have lost their latest write.
 pub(crate) const STATE_LOST: StateName = StateName(17);
-/// One byte, which is 1 from when the node finds a cluster behind its seed until it is a member or is removed.
+/// One byte, which is 1 from when the node finds a cluster behind its seed until it is a member or is
+/// removed.
 pub(crate) const STATE_JOINING: StateName = StateName(18);
 /// Present once all members were known to read record format 2.
 pub(crate) const STATE_FEATURES: StateName = StateName(19);
@@ -213,7 +218,8 @@ pub enum Event {
         /// The view's epoch.
         epoch: u64,
     },
-    /// State transfer finished: the node holds its keys for this view and no longer delays a membership change.
+    /// State transfer finished: the node holds its keys for this view and no longer delays a membership
+    /// change.
     Filled {
         /// The view's epoch.
         epoch: u64,
@@ -246,21 +252,22 @@ pub enum Event {
         /// The number that only the peer holds.
         theirs: usize,
     },
-    /// A stored record is corrupt, or this node timestamped it while its clock was wrong. The node fetches it from the
-    /// other replicas.
+    /// A stored record is corrupt, or this node timestamped it while its clock was wrong. The node fetches it
+    /// from the other replicas.
     Damaged {
         /// Its key.
         key: Key,
     },
-    /// State transfer found a whole quorum of a key's replicas corrupt or unreachable, or had to decide on a record that one
-    /// of them has from the far future. The key's latest write may be lost. Check it, and write it again. Of a transfer's corrupt keys beyond the first
-    /// 4,096, only 64 are named.
+    /// State transfer found a whole quorum of a key's replicas corrupt or unreachable, or had to decide on a
+    /// record that one of them has from the far future. The key's latest write may be lost. Check it, and
+    /// write it again. Of a transfer's corrupt keys beyond the first 4,096, only 64 are named.
     #[non_exhaustive]
     Lost {
         /// The key.
         key: Key,
     },
-    /// The keyspace's [`MergeFn`](quorate_storage::MergeFn) panicked, or a value does not fit its type. That value remains a sibling.
+    /// The keyspace's [`MergeFn`](quorate_storage::MergeFn) panicked, or a value does not fit its type. That
+    /// value remains a sibling.
     Unmerged {
         /// The key.
         key: Key,
@@ -276,14 +283,15 @@ pub enum Event {
     Mismatch {
         /// The peer.
         peer: NodeId,
-        /// The [`Config`](crate::Config) field, or `"cluster"` if the peer's storage belongs to another cluster. It is
-        /// `"release"` if the peer has new storage and runs release 0.1.3 or older, which cannot read this node's records.
+        /// The [`Config`](crate::Config) field, or `"cluster"` if the peer's storage belongs to another
+        /// cluster. It is `"release"` if the peer has new storage and runs release 0.1.3 or older, which
+        /// cannot read this node's records.
         field: &'static str,
         /// Whether the two nodes refuse to work together. They do for `"cluster"`, `"view"` and `"strategy"`.
         is_rejected: bool,
     },
-    /// This node's storage is an old copy or a replaced volume: a peer has seen a later state. The node catches up by
-    /// state transfer before it serves reads or votes again.
+    /// This node's storage is an old copy or a replaced volume: a peer has seen a later state. The node
+    /// catches up by state transfer before it serves reads or votes again.
     RolledBack {
         /// The peer.
         peer: NodeId,

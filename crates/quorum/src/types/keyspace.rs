@@ -10,31 +10,32 @@ use crate::types::crdt::DataType;
 
 /// The consistency mode of a keyspace, which cannot change.
 ///
-/// Modes do not mix, because a plain write could bypass a compare-and-set. Records and requests carry their mode, and
-/// replicas reject a mismatch.
+/// Modes do not mix, because a plain write could bypass a compare-and-set. Records and requests carry their
+/// mode, and replicas reject a mismatch.
 #[doc(alias("consistency mode", "consistency model"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(rename_all = "snake_case"))]
 pub enum Manner {
-    /// Concurrent writes are kept as siblings until a client that has read them writes again. An acknowledged write
-    /// survives as long as one replica that holds it does; at level `ONE` there may be only one.
+    /// Concurrent writes are kept as siblings until a client that has read them writes again. An acknowledged
+    /// write survives as long as one replica that holds it does; at level `ONE` there may be only one.
     Causal,
     /// Last-writer-wins by hybrid logical clock. Records are small, and one of two concurrent writes is lost.
     ///
-    /// A coordinator with a slow clock can give a write an earlier timestamp than an already acknowledged one. If
-    /// replicas report that they held a later value before the write was sent, or all hold one of the same millisecond,
-    /// it is repeated with a new timestamp.
+    /// A coordinator with a slow clock can give a write an earlier timestamp than an already acknowledged
+    /// one. If replicas report that they held a later value before the write was sent, or all hold one of the
+    /// same millisecond, it is repeated with a new timestamp.
     ///
-    /// A node that knows that its clock is wrong by more than [`Config::drift_max`](crate::Config::drift_max) refuses these writes.
+    /// A node that knows that its clock is wrong by more than [`Config::drift_max`](crate::Config::drift_max)
+    /// refuses these writes.
     ///
     /// With clock skew up to [`Config::drift_max`](crate::Config::drift_max), these anomalies remain:
     ///
     /// - The write is still lost if the earlier one reached the replicas less than one response time before.
     /// - In a session, it is also lost if a replica missed the earlier write or does not answer within
-    ///   [`Config::resend_after`](crate::Config::resend_after). It does not lose to a value that its own session has
-    ///   seen.
-    /// - A client can read a sessionless write from less than a quorum before it gets its final timestamp, overwrite
-    ///   it, and see it reappear.
+    ///   [`Config::resend_after`](crate::Config::resend_after). It does not lose to a value that its own
+    ///   session has seen.
+    /// - A client can read a sessionless write from less than a quorum before it gets its final timestamp,
+    ///   overwrite it, and see it reappear.
     ///
     /// If these matter, use [`Causal`](Self::Causal) keys or registers.
     LastWriter,
@@ -76,8 +77,8 @@ impl fmt::Display for Manner {
     }
 }
 
-/// What a typed merge function returns for values that it cannot merge. Its address identifies it. A panic would do too, but may
-/// abort the process.
+/// What a typed merge function returns for values that it cannot merge. Its address identifies it. A panic
+/// would do too, but may abort the process.
 static UNMERGED: [u8; 8] = *b"unmerged";
 
 pub(crate) fn unmerged() -> Bytes {

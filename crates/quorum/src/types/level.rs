@@ -13,8 +13,8 @@ use crate::types::view::Zone;
 /// A consistency level: how many replicas of a key must answer for an operation to succeed.
 ///
 /// Levels are strict: each replica counts once, and fallback nodes count only for [`Sloppy`] writes. During a
-/// membership change, both the old and the new replicas must meet the level. [`Levels`] computes what a read level and
-/// a write level guarantee together.
+/// membership change, both the old and the new replicas must meet the level. [`Levels`] computes what a read
+/// level and a write level guarantee together.
 #[doc(alias("consistency level", "ConsistencyLevel", "tunable consistency"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[non_exhaustive]
@@ -102,11 +102,12 @@ pub struct Demand {
 
 /// A sloppy quorum: how many nodes must accept a write, whether or not they are replicas of the key.
 ///
-/// A fallback node stores the write as a hint and delivers it when the replica returns. Reads at any [`Level`] do not
-/// see hints. The write's result reports how many true replicas hold it.
+/// A fallback node stores the write as a hint and delivers it when the replica returns. Reads at any
+/// [`Level`] do not see hints. The write's result reports how many true replicas hold it.
 ///
-/// A write that exists only as hints is lost if the hints are lost or [expire](crate::config::HintLimits::life). A `Store`
-/// keeps hints in its storage, and counts expired ones in [`Progress`](crate::status::Progress).
+/// A write that exists only as hints is lost if the hints are lost or
+/// [expire](crate::config::HintLimits::life). A `Store` keeps hints in its storage, and counts expired ones
+/// in [`Progress`](crate::status::Progress).
 #[doc(alias = "sloppy quorum")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Sloppy {

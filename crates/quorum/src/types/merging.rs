@@ -1,4 +1,5 @@
-//! Merges the siblings of a key. A value that the merge function declines stays a sibling, and does not hold up the others.
+//! Merges the siblings of a key. A value that the merge function declines stays a sibling, and does not hold
+//! up the others.
 
 use bytes::Bytes;
 use quorate_storage::MergeFn;
@@ -34,7 +35,8 @@ pub(crate) fn merge_values(merge: MergeFn, values: Vec<Bytes>) -> Vec<Bytes> {
 pub(crate) struct Absorbed {
     /// The write, with each value that the function has accepted.
     pub(crate) write: Sibling,
-    /// The other values, each once. A context has no gaps, so they need new dots if the write is to replace the unseen siblings.
+    /// The other values, each once. A context has no gaps, so they need new dots if the write is to replace
+    /// the unseen siblings.
     pub(crate) declined: Vec<Sibling>,
 }
 
@@ -56,7 +58,8 @@ pub(crate) fn absorb(merge: MergeFn, write: &Sibling, unseen: &[&Sibling]) -> Ab
 
 /// Whether the siblings would take half of what a key may hold.
 ///
-/// A declined value gets a new dot only then, because a new dot outlives a concurrent write that replaces the old one.
+/// A declined value gets a new dot only then, because a new dot outlives a concurrent write that replaces the
+/// old one.
 pub(crate) fn is_crowded(config: &Config, write: &Sibling, unseen: &[&Sibling]) -> bool {
     let values = unseen.iter().copied().chain([write]).filter_map(|sibling| sibling.value.as_ref());
     let bytes: usize = values.map(Bytes::len).sum();

@@ -36,8 +36,8 @@ pub struct Epoch {
 
 /// The registered store ID of each node.
 ///
-/// A node that lost its storage registers a new store ID under the next generation. The roster's hash is part of the
-/// [`Epoch`], so an acknowledgement from the lost storage cannot form a quorum with later ones.
+/// A node that lost its storage registers a new store ID under the next generation. The roster's hash is part
+/// of the [`Epoch`], so an acknowledgement from the lost storage cannot form a quorum with later ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Roster {
     /// The generation and store ID of each node.

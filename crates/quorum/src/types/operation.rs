@@ -94,7 +94,8 @@ pub enum Change {
     },
 }
 
-/// A causal context: the versions of a key that a client has read. A write with this context replaces those versions.
+/// A causal context: the versions of a key that a client has read. A write with this context replaces those
+/// versions.
 ///
 /// The default context is empty, so a causal write with it becomes a sibling of any existing values.
 #[doc(alias("causal context", "vclock"))]
@@ -103,12 +104,13 @@ pub struct Context {
     pub(crate) seen: Seen,
     /// The observed causal writes that may reappear under another dot.
     pub(crate) writes: Vec<u64>,
-    /// The time to live of the write. It is here because `Action` is a released type that cannot gain a field. The box
-    /// keeps the size of a context unchanged.
+    /// The time to live of the write. It is here because `Action` is a released type that cannot gain a
+    /// field. The box keeps the size of a context unchanged.
     pub(crate) ttl: Option<Box<Duration>>,
 }
 
-/// The version of a key that a reader has seen: a version vector for a causal key, or a last-writer-wins timestamp.
+/// The version of a key that a reader has seen: a version vector for a causal key, or a last-writer-wins
+/// timestamp.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) enum Seen {
     #[default]
@@ -131,8 +133,8 @@ pub struct Success {
 pub struct Failure {
     /// The cause.
     pub error: Error,
-    /// The updated session token, which orders later writes after this one in case it takes effect. `None` if there was
-    /// no session or the operation did not start; keep the old token then.
+    /// The updated session token, which orders later writes after this one in case it takes effect. `None` if
+    /// there was no session or the operation did not start; keep the old token then.
     pub session: Option<Token>,
 }
 

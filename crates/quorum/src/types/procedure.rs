@@ -5,8 +5,8 @@ use quorate_storage::Key;
 
 use crate::types::view::{Member, View, Zone};
 
-/// An operator's task, which [`Node::start_procedure`](crate::protocol::Node::start_procedure) runs to its end. `Store` has an
-/// async method for each.
+/// An operator's task, which [`Node::start_procedure`](crate::protocol::Node::start_procedure) runs to its
+/// end. `Store` has an async method for each.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Procedure {
@@ -18,8 +18,8 @@ pub enum Procedure {
 
 /// Nodes to add and remove in one membership change.
 ///
-/// It states a goal, so it can be repeated: a node that is already added or removed needs no work. Removing a node that
-/// never was a member is [an error](ProcedureError::UnknownNode).
+/// It states a goal, so it can be repeated: a node that is already added or removed needs no work. Removing a
+/// node that never was a member is [an error](ProcedureError::UnknownNode).
 ///
 /// ```
 /// use quorate_quorum::procedure::MemberChange;
@@ -61,8 +61,8 @@ impl MemberChange {
 
     /// Removes a node that will never return, even if the change cannot be made safely without it.
     ///
-    /// Writes that only lost nodes held are given up. The members decide without a lost node's vote, so **make sure that
-    /// it is off**: lost nodes that still run can form a second cluster.
+    /// Writes that only lost nodes held are given up. The members decide without a lost node's vote, so
+    /// **make sure that it is off**: lost nodes that still run can form a second cluster.
     #[doc(alias("forsake", "accept data loss", "force remove"))]
     #[must_use]
     pub fn remove_lost_node(mut self, node: impl Into<NodeId>) -> Self {
@@ -117,8 +117,8 @@ impl MemberChange {
 
 /// A node to add: a [`Member`], or only a node ID.
 ///
-/// With only its ID, a member stays where it is. Another node gets its own host in zone 0, and is refused if the cluster
-/// has other zones.
+/// With only its ID, a member stays where it is. Another node gets its own host in zone 0, and is refused if
+/// the cluster has other zones.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NewMember {
     pub(crate) node: NodeId,
@@ -153,11 +153,13 @@ pub struct ProcedureId(pub(crate) u64);
 pub struct Completed {
     /// The view at its end.
     pub view: View,
-    /// The removed nodes that did not answer. Such a node may hold the only copy of a sloppy or `ONE` write, which it
-    /// hands over if it returns within half of [`tombstones_after`](crate::Config::tombstones_after).
+    /// The removed nodes that did not answer. Such a node may hold the only copy of a sloppy or `ONE` write,
+    /// which it hands over if it returns within half of
+    /// [`tombstones_after`](crate::Config::tombstones_after).
     pub unreachable: Vec<NodeId>,
-    /// Keys that may have lost their latest write, because of corrupt records or a wrong clock.
-    /// Check them, and write them again. It lists up to 64 from each node; [`Event::Lost`](crate::status::Event::Lost) names more.
+    /// Keys that may have lost their latest write, because of corrupt records or a wrong clock. Check them,
+    /// and write them again. It lists up to 64 from each node; [`Event::Lost`](crate::status::Event::Lost)
+    /// names more.
     pub lost_keys: Vec<Key>,
 }
 
@@ -211,14 +213,15 @@ pub enum ProcedureError {
         /// As in [`Event::Mismatch`](crate::status::Event::Mismatch).
         field: &'static str,
     },
-    /// An abort or another change has undone this one. The members abort a change if one of its joining nodes is silent for
-    /// 300 times [`resend_after`](crate::Config::resend_after): half a minute by default.
+    /// An abort or another change has undone this one. The members abort a change if one of its joining nodes
+    /// is silent for 300 times [`resend_after`](crate::Config::resend_after): half a minute by default.
     #[error(
         "the change was aborted, as happens if a joining node stays silent, or was undone by another; check the view before \
          repeating it"
     )]
     Superseded,
-    /// There was no progress for 600 times [`resend_after`](crate::Config::resend_after): a minute by default.
+    /// There was no progress for 600 times [`resend_after`](crate::Config::resend_after): a minute by
+    /// default.
     #[error(
         "no progress in phase {phase:?}, waiting for nodes {}; {}; start those nodes and repeat the call, or remove \
          them in one `MemberChange`, with `remove_lost_node` if they are too many",
@@ -234,8 +237,8 @@ pub enum ProcedureError {
         /// Whether it may still take effect.
         outcome: Outcome,
     },
-    /// A repair has brought all other keys up to date, but found corrupt records that it could not refetch, or records that
-    /// most clocks put far in the future.
+    /// A repair has brought all other keys up to date, but found corrupt records that it could not refetch,
+    /// or records that most clocks put far in the future.
     #[error(
         "the repair has left out {} or more keys that are corrupt or from the far future; check the clocks and repeat the \
          call, and if that fails too, overwrite a last-writer-wins key or replace the storage that logs the corruption",

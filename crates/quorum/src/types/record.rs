@@ -1,7 +1,8 @@
 //! What a replica stores under a key, and how two replicas' records merge.
 //!
-//! [`Record::merge`] is commutative, associative and idempotent for causal, last-writer-wins and register keys. Replicas that have
-//! seen the same writes therefore hold the same record, whatever the order and the route of those writes.
+//! [`Record::merge`] is commutative, associative and idempotent for causal, last-writer-wins and register
+//! keys. Replicas that have seen the same writes therefore hold the same record, whatever the order and the
+//! route of those writes.
 
 mod codec;
 mod duplicates;
@@ -54,7 +55,8 @@ pub(crate) struct Latest {
     pub(crate) stamp: Stamp,
     pub(crate) value: Option<Bytes>,
     pub(crate) dependencies: Dependencies,
-    /// When the value expires. A read after that drops the value and keeps the timestamp, which makes a tombstone.
+    /// When the value expires. A read after that drops the value and keeps the timestamp, which makes a
+    /// tombstone.
     pub(crate) expires: Option<Time>,
 }
 
@@ -72,8 +74,8 @@ pub(crate) struct Tagged {
 pub(crate) struct Acceptor {
     pub(crate) promised: Ordinal,
     pub(crate) accepted: Proposal,
-    /// Whether the proposal came by state transfer, possibly despite a promise. It does not count as accepted here
-    /// until it is proposed again.
+    /// Whether the proposal came by state transfer, possibly despite a promise. It does not count as accepted
+    /// here until it is proposed again.
     pub(crate) is_copy: bool,
 }
 
@@ -82,8 +84,8 @@ pub(crate) struct Acceptor {
 pub(crate) struct Proposal {
     pub(crate) ballot: Ordinal,
     pub(crate) value: Option<Bytes>,
-    /// The ballot of each proposer's latest change that led to this value, in order. A proposer makes one change of a
-    /// key at a time, so after a preemption this shows whether another node completed its change.
+    /// The ballot of each proposer's latest change that led to this value, in order. A proposer makes one
+    /// change of a key at a time, so after a preemption this shows whether another node completed its change.
     pub(crate) lineage: Vec<Ordinal>,
     /// Whether older entries were dropped from the lineage.
     pub(crate) is_cut: bool,
@@ -130,7 +132,8 @@ pub(crate) enum Takeover {
 /// The properties of a record that do not depend on its consistency mode.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(crate) struct Traits {
-    /// The version that anti-entropy compares. `None` if the record has nothing that another replica could lack.
+    /// The version that anti-entropy compares. `None` if the record has nothing that another replica could
+    /// lack.
     pub(crate) version: Option<u128>,
     /// For a tombstone, the deletion time in seconds since the Unix epoch, or zero.
     pub(crate) tombstone: Option<u32>,
@@ -142,7 +145,8 @@ pub(crate) struct Traits {
 pub(crate) enum Reclaimable {
     /// Its value, from this wall-clock time on.
     Value(Time),
-    /// Its earlier generations, once the current one has too many writers and removed dots. This is their number.
+    /// Its earlier generations, once the current one has too many writers and removed dots. This is their
+    /// number.
     Metadata(usize),
 }
 
@@ -306,7 +310,8 @@ impl Record {
         }
     }
 
-    /// Whether the record adds no value to a merge with other replicas' records, so that a scan need not list its key.
+    /// Whether the record adds no value to a merge with other replicas' records, so that a scan need not list
+    /// its key.
     pub(crate) fn holds_nothing(&self) -> bool {
         match self {
             Self::Crdt(state) => state.holds_nothing(),
@@ -363,13 +368,14 @@ impl Acceptor {
     }
 }
 
-/// The digest of a record as it is stored: 128 bits, so that equal digests mean equal records. Zero without one.
+/// The digest of a record as it is stored: 128 bits, so that equal digests mean equal records. Zero without
+/// one.
 pub(crate) fn digest(record: Option<&Bytes>) -> u128 {
     record.map_or(0, |bytes| xxh3_128(bytes).max(1))
 }
 
-/// The digest by which state transfer and handover compare an intact record. A copy of an acceptor's state has that of its
-/// original.
+/// The digest by which state transfer and handover compare an intact record. A copy of an acceptor's state
+/// has that of its original.
 pub(crate) fn copy_digest(bytes: &Bytes, manner: Manner) -> u128 {
     match (manner == Manner::Consensus).then(|| Record::decode_checked(bytes, manner)) {
         Some(Ok(Record::Consensus(acceptor))) if acceptor.is_copy => {

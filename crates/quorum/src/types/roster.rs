@@ -6,8 +6,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::types::message::Roster;
 
 impl Roster {
-    /// The hash used in the [`Epoch`](crate::protocol::Epoch). It omits the initial members' first stores, which nodes learn
-    /// gradually and which have no predecessor.
+    /// The hash used in the [`Epoch`](crate::protocol::Epoch). It omits the initial members' first stores,
+    /// which nodes learn gradually and which have no predecessor.
     pub fn hash(&self) -> u64 {
         let mut bytes = Vec::new();
         for (node, (generation, store)) in self.stores.iter().filter(|(_, (generation, _))| *generation > 0) {
@@ -35,8 +35,8 @@ impl Roster {
 
     /// Records a node's store, unless a later one is known. Returns whether the roster changed.
     pub(crate) fn note(&mut self, node: NodeId, generation: u32, store: StoreId) -> bool {
-        // All nodes break a tie within a generation alike. An initial member's store stays until a later generation
-        // replaces it, because a wiped node may wrongly bootstrap again.
+        // All nodes break a tie within a generation alike. An initial member's store stays until a later
+        // generation replaces it, because a wiped node may wrongly bootstrap again.
         let is_news = self.known(node).is_none_or(|known| generation > 0 && (generation, store) > known);
         if is_news {
             self.stores.insert(node, (generation, store));

@@ -21,8 +21,8 @@ use crate::types::version::Stamp;
 
 /// A session token: the versions that a client has read and written.
 ///
-/// Pass it with each operation and keep the returned one; `Session` does this for you. Send it to another process to
-/// continue the session there. It covers causal and last-writer-wins keys only.
+/// Pass it with each operation and keep the returned one; `Session` does this for you. Send it to another
+/// process to continue the session there. It covers causal and last-writer-wins keys only.
 ///
 /// ```
 /// use quorate_quorum::session::Token;
@@ -35,50 +35,55 @@ use crate::types::version::Stamp;
 ///
 /// # Guarantees
 ///
-/// Within the limits below, a session has read-your-writes, monotonic reads, monotonic writes and writes-follow-reads
-/// at any consistency level (Terry et al. 1994, "Session Guarantees for Weakly Consistent Replicated Data"). A read
-/// that finds a stale replica tries others, or fails with [`Error::Behind`](crate::error::Error::Behind).
+/// Within the limits below, a session has read-your-writes, monotonic reads, monotonic writes and
+/// writes-follow-reads at any consistency level (Terry et al. 1994, "Session Guarantees for Weakly Consistent
+/// Replicated Data"). A read that finds a stale replica tries others, or fails with
+/// [`Error::Behind`](crate::error::Error::Behind).
 ///
-/// Values carry their writer's dependencies and readers inherit them, which gives causal order across keys (Bailis et
-/// al. 2013, "Bolt-on Causal Consistency").
+/// Values carry their writer's dependencies and readers inherit them, which gives causal order across keys
+/// (Bailis et al. 2013, "Bolt-on Causal Consistency").
 ///
 /// # Limits
 ///
-/// - A version can vanish: its key is deleted and the tombstone purged, or the only replica that held it loses its
-///   disk. Reads fail with `Behind` until the version is older than [`HintLimits::life`](crate::config::HintLimits::life). After
-///   that, they succeed if a quorum was known to hold it, and otherwise fail once with
-///   [`Error::SessionExpired`](crate::error::Error::SessionExpired).
-/// - Register and consensus values carry no dependencies. A client that learns from one of a write to another key needs
-///   intersecting levels to be sure of reading it.
+/// - A version can vanish: its key is deleted and the tombstone purged, or the only replica that held it
+///   loses its disk. Reads fail with `Behind` until the version is older than
+///   [`HintLimits::life`](crate::config::HintLimits::life). After that, they succeed if a quorum was known to
+///   hold it, and otherwise fail once with [`Error::SessionExpired`](crate::error::Error::SessionExpired).
+/// - Register and consensus values carry no dependencies. A client that learns from one of a write to another
+///   key needs intersecting levels to be sure of reading it.
 ///
 /// # Size
 ///
-/// A token tracks at most [`ENTRIES_MAX`](Self::ENTRIES_MAX) keys. A last-writer-wins key takes 37 bytes. A causal key
-/// takes 15, plus 24 for each store ID that ever wrote it; [`MemoryStorage`](quorate_storage::MemoryStorage) has a new ID on each
-/// start. Once the coordinator learns that all replicas hold a version, its next operation drops that key from the
-/// token.
+/// A token tracks at most [`ENTRIES_MAX`](Self::ENTRIES_MAX) keys. A last-writer-wins key takes 37 bytes. A
+/// causal key takes 15, plus 24 for each store ID that ever wrote it;
+/// [`MemoryStorage`](quorate_storage::MemoryStorage) has a new ID on each start. Once the coordinator learns
+/// that all replicas hold a version, its next operation drops that key from the token.
 ///
 /// # Availability
 ///
-/// A full token evicts a key, preferably one that a quorum is known to hold, into a 68-byte filter. The filter's false
-/// positive rate is about 1% after 20 evictions, and over half after 200.
+/// A full token evicts a key, preferably one that a quorum is known to hold, into a 68-byte filter. The
+/// filter's false positive rate is about 1% after 20 evictions, and over half after 200.
 ///
-/// A read of a key that matches the filter needs a [quorum](crate::Level::Quorum), or [all replicas](crate::Level::All)
-/// if no quorum was known to hold it, and fails while they are unreachable. This applies at any level, even if the
-/// token tracks the key again. Sessions that read this session's writes inherit its keys and filter.
+/// A read of a key that matches the filter needs a [quorum](crate::Level::Quorum), or
+/// [all replicas](crate::Level::All) if no quorum was known to hold it, and fails while they are unreachable.
+/// This applies at any level, even if the token tracks the key again. Sessions that read this session's
+/// writes inherit its keys and filter.
 ///
-/// The filter is cleared after one grace period without an eviction. It holds no versions, so it cannot tell if an
-/// evicted version lost its only copy. [`has_overflowed`](Self::has_overflowed) reports when a token takes that risk.
+/// The filter is cleared after one grace period without an eviction. It holds no versions, so it cannot tell
+/// if an evicted version lost its only copy. [`has_overflowed`](Self::has_overflowed) reports when a token
+/// takes that risk.
 ///
-/// On a node that has missed a membership change, a session first reads from a quorum, which tells the node of it.
+/// On a node that has missed a membership change, a session first reads from a quorum, which tells the node
+/// of it.
 ///
-/// Writes keep their own level. A causal write first reads its key if the session saw it longer ago than a hint lives.
+/// Writes keep their own level. A causal write first reads its key if the session saw it longer ago than a
+/// hint lives.
 #[doc(alias = "session token")]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Token {
     pub(crate) dependencies: Dependencies,
-    /// The latest view epoch that the session has met, or zero. It has dropped the keys that all replicas of that view
-    /// hold, and those of an earlier view may lack them.
+    /// The latest view epoch that the session has met, or zero. It has dropped the keys that all replicas of
+    /// that view hold, and those of an earlier view may lack them.
     pub(crate) epoch: u64,
 }
 
@@ -129,11 +134,13 @@ impl Token {
         self.epoch = self.epoch.max(other.epoch);
     }
 
-    /// Whether the token has evicted a version that no quorum was known to hold, or inherited such an eviction.
+    /// Whether the token has evicted a version that no quorum was known to hold, or inherited such an
+    /// eviction.
     ///
-    /// The guarantees then hold only if that version survives: its replica must not lose its disk, leave the cluster or
-    /// stay down beyond the grace period before it replicates. Check after each operation, because the result returns
-    /// to `false` when the filter is cleared. `Session` logs a warning, and `Session::strict` returns an error.
+    /// The guarantees then hold only if that version survives: its replica must not lose its disk, leave the
+    /// cluster or stay down beyond the grace period before it replicates. Check after each operation, because
+    /// the result returns to `false` when the filter is cleared. `Session` logs a warning, and
+    /// `Session::strict` returns an error.
     pub fn has_overflowed(&self) -> bool {
         self.dependencies.forgotten.as_ref().is_some_and(|forgotten| forgotten.has_unsettled())
     }

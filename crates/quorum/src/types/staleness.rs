@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use quorate_core::Rng;
 
-/// Recent replica response times, from which [`staleness`](Self::staleness) estimates the probability of a stale read.
+/// Recent replica response times, from which [`staleness`](Self::staleness) estimates the probability of a
+/// stale read.
 ///
 /// ```
 /// use std::time::Duration;
@@ -47,14 +48,14 @@ impl AnswerTimes {
         self.writes.add(took);
     }
 
-    /// Estimates the probability that a read misses the only write, acknowledged `after` earlier, with `n` replicas,
-    /// read quorum `r` and write quorum `w`.
+    /// Estimates the probability that a read misses the only write, acknowledged `after` earlier, with `n`
+    /// replicas, read quorum `r` and write quorum `w`.
     ///
     /// Returns `None` with fewer than 50 read or write samples, or if `r` or `w` is outside `1..=n`.
     ///
     /// It runs 10,000 Monte Carlo trials, taking half a response time for each direction (Bailis et al. 2012,
-    /// "Probabilistically Bounded Staleness for Practical Partial Quorums", section 5.1). This takes about 1 ms. The
-    /// model ignores replica failures and repair.
+    /// "Probabilistically Bounded Staleness for Practical Partial Quorums", section 5.1). This takes about 1
+    /// ms. The model ignores replica failures and repair.
     pub fn staleness(&self, n: u8, r: u8, w: u8, after: Duration) -> Option<f64> {
         let n = usize::from(n);
         let r = usize::from(r);
@@ -78,7 +79,8 @@ impl AnswerTimes {
             let begins = acked[w - 1] + after;
             for (owner, asked) in asked.iter_mut().enumerate() {
                 let there = self.reads.half(&mut rng);
-                // A replica answers with its state when the read arrives, so it is stale if the write arrives later.
+                // A replica answers with its state when the read arrives, so it is stale if the write arrives
+                // later.
                 let is_stale = begins + there < reached[owner];
                 *asked = (there + self.reads.half(&mut rng), usize::from(is_stale));
             }

@@ -1,6 +1,7 @@
 //! Quorum counting: decides whether the replicas that have answered meet a consistency level.
 //!
-//! A read sees a write only if their quorums intersect. Each rule here keeps a quorum from being smaller than it seems.
+//! A read sees a write only if their quorums intersect. Each rule here keeps a quorum from being smaller than
+//! it seems.
 
 use quorate_core::{NodeId, StoreId};
 
@@ -10,9 +11,9 @@ use crate::types::view::{Member, Owners, View, Zone, shape_of};
 
 /// Counts the acknowledgements of one round of one operation.
 ///
-/// An acknowledgement names a store, an epoch and an attempt, and each store counts once. A level needs as many hosts
-/// as replicas, or all hosts if there are fewer. During a membership change, both the old and the new replicas must
-/// meet it.
+/// An acknowledgement names a store, an epoch and an attempt, and each store counts once. A level needs as
+/// many hosts as replicas, or all hosts if there are fewer. During a membership change, both the old and the
+/// new replicas must meet it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tally {
     epoch: Epoch,
@@ -48,7 +49,8 @@ pub(crate) struct Shortfall {
 impl Tally {
     pub(crate) fn new(owners: &Owners, level: Level, local: Zone, epoch: Epoch, attempt: u32) -> Self {
         let mut parts = Vec::with_capacity(1);
-        // During a membership change there are two sets. A quorum of both intersects the quorums before and after the change.
+        // During a membership change there are two sets. A quorum of both intersects the quorums before and
+        // after the change.
         for (at, set) in owners.sets().enumerate() {
             let is_next = at > 0;
             if let Some(needed) = level.needed_of(set.len()) {
@@ -134,8 +136,8 @@ impl Tally {
         self.acknowledged.len()
     }
 
-    /// Sizes the level by the view's replication factor, so that a strategy that finds too few replicas (a drained ring
-    /// node or zone) cannot shrink a quorum. Levels that count by zone have no such factor.
+    /// Sizes the level by the view's replication factor, so that a strategy that finds too few replicas (a
+    /// drained ring node or zone) cannot shrink a quorum. Levels that count by zone have no such factor.
     pub(crate) fn sized_for(mut self, view: &View, next_replicas: u8) -> Self {
         for part in &mut self.parts {
             let members = match &view.next {

@@ -17,8 +17,8 @@ pub struct Stamp {
 
 /// A cluster-wide unique version number: an ABD tag or a Paxos ballot.
 ///
-/// The counter is a Lamport clock. A node durably reserves counters in blocks before using them. Otherwise it could
-/// crash during a write and then give the same tag to a different value.
+/// The counter is a Lamport clock. A node durably reserves counters in blocks before using them. Otherwise it
+/// could crash during a write and then give the same tag to a different value.
 #[doc(alias = "ballot")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Ordinal {
@@ -56,8 +56,8 @@ impl Ordinals {
         Self { store, last: reserved, reserved, reserving: reserved, limit: LIMIT_MIN }
     }
 
-    /// Raises the limit to the wall clock in nanoseconds, which no cluster's count of writes can reach. The limit grows
-    /// faster than real counters, so a false counter just below it does not exhaust them.
+    /// Raises the limit to the wall clock in nanoseconds, which no cluster's count of writes can reach. The
+    /// limit grows faster than real counters, so a false counter just below it does not exhaust them.
     pub(crate) fn tell(&mut self, wall: Time) {
         self.limit = self.limit.max(wall.as_nanos());
     }

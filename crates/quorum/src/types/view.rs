@@ -45,8 +45,8 @@ impl fmt::Display for Zone {
 pub struct Member {
     /// The node.
     pub node: NodeId,
-    /// The machine that the node runs on. A level that requires `k` replicas also requires `k` hosts, or all of the
-    /// replicas' hosts if there are fewer.
+    /// The machine that the node runs on. A level that requires `k` replicas also requires `k` hosts, or all
+    /// of the replicas' hosts if there are fewer.
     pub host: u64,
     /// Its zone.
     pub zone: Zone,
@@ -73,16 +73,18 @@ impl From<u64> for Member {
 
 /// The cluster membership at one epoch.
 ///
-/// `Store::add_node` and the other [procedures](crate::procedure::Procedure) build the views of a change themselves. An external
-/// authority, such as a Raft group, can submit views instead. It must not issue two joint views with the same epoch:
-/// nodes that hold such views reject each other until [`abort`](Self::abort) is submitted.
+/// `Store::add_node` and the other [procedures](crate::procedure::Procedure) build the views of a change
+/// themselves. An external authority, such as a Raft group, can submit views instead. It must not issue two
+/// joint views with the same epoch: nodes that hold such views reject each other until [`abort`](Self::abort)
+/// is submitted.
 ///
 /// A membership change takes two steps, so that the quorums of consecutive views overlap:
 ///
-/// 1. The [`joint`](Self::joint) view makes operations meet their level among both the old and the new replicas. Start
-///    new nodes with this view.
-/// 2. The [`complete`](Self::complete) view can be submitted immediately. A node adopts it once all new members have
-///    caught up ([`Event::Filled`](crate::status::Event::Filled)). Former replicas then delete their copies.
+/// 1. The [`joint`](Self::joint) view makes operations meet their level among both the old and the new
+///    replicas. Start new nodes with this view.
+/// 2. The [`complete`](Self::complete) view can be submitted immediately. A node adopts it once all new
+///    members have caught up ([`Event::Filled`](crate::status::Event::Filled)). Former replicas then delete
+///    their copies.
 ///
 /// ```
 /// use quorate_quorum::{NodeId, View};
@@ -94,12 +96,13 @@ impl From<u64> for Member {
 /// assert!(joint.complete().is_member(NodeId::new(4)));
 /// ```
 ///
-/// A joint view that follows a view without a change takes effect at once. Any other needs the votes of a majority of the
-/// current members, so a change is either completed or aborted. A node that gets only the second view waits until the
-/// others have made the change.
+/// A joint view that follows a view without a change takes effect at once. Any other needs the votes of a
+/// majority of the current members, so a change is either completed or aborted. A node that gets only the
+/// second view waits until the others have made the change.
 ///
-/// Any other successor is rejected with [`Event::Refused`](crate::status::Event::Refused). Only a procedure can change the
-/// replication factor. To move a member to another host or zone, list its new location in a joint view.
+/// Any other successor is rejected with [`Event::Refused`](crate::status::Event::Refused). Only a procedure
+/// can change the replication factor. To move a member to another host or zone, list its new location in a
+/// joint view.
 #[doc(alias = "membership")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(deny_unknown_fields))]
@@ -149,8 +152,8 @@ impl View {
         Self { epoch: self.epoch.saturating_add(1), next: None, ..self.clone() }
     }
 
-    /// Whether an application may submit this view after `old`. Of a view that is not the very next, only the replication
-    /// factor can be checked.
+    /// Whether an application may submit this view after `old`. Of a view that is not the very next, only the
+    /// replication factor can be checked.
     pub(crate) fn may_follow(&self, old: &Self) -> bool {
         let shares = old.members == self.members || old.next.as_ref() == Some(&self.members);
         old.epoch == 0 || (self.replicas == old.replicas && (shares || self.epoch != old.epoch + 1))
@@ -160,8 +163,8 @@ impl View {
     ///
     /// # Errors
     ///
-    /// Fails if the epoch, replication factor or member count is zero or above its maximum, or if members are unsorted
-    /// or duplicated.
+    /// Fails if the epoch, replication factor or member count is zero or above its maximum, or if members are
+    /// unsorted or duplicated.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let error = |reason| Err(ConfigError { field: "view", reason });
         if self.epoch == 0 || self.epoch > Self::EPOCH_MAX {

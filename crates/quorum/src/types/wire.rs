@@ -1,14 +1,14 @@
 //! For custom drivers: the wire format of the leaderless protocol. Version 1 is stable.
 //!
-//! Integers are little-endian. The header holds the version (1 byte), message kind (1), sender's store ID (16), view
-//! epoch (8) and roster hash (8). The kind's fields follow, including the payload lengths. Payloads come last, so they
-//! need no copying.
+//! Integers are little-endian. The header holds the version (1 byte), message kind (1), sender's store ID
+//! (16), view epoch (8) and roster hash (8). The kind's fields follow, including the payload lengths.
+//! Payloads come last, so they need no copying.
 //!
-//! Payloads that later releases added, such as the handshake, are encoded as messages of this format too, so a driver
-//! treats them like any other.
+//! Payloads that later releases added, such as the handshake, are encoded as messages of this format too, so
+//! a driver treats them like any other.
 //!
-//! Decoding rejects truncated input, trailing bytes and invalid fields. Lengths are checked against the input before
-//! allocating.
+//! Decoding rejects truncated input, trailing bytes and invalid fields. Lengths are checked against the input
+//! before allocating.
 
 mod answer;
 mod ask;
@@ -30,8 +30,8 @@ use self::writer::Writer;
 use crate::types::message::{Epoch, Message};
 use crate::types::record::{Record, SUFFIX_BYTES, Traits};
 
-/// Encodes a message as a head and the payloads that follow it, without copying them. Payloads of up to 1 KiB in total
-/// are copied into the head, which is cheaper.
+/// Encodes a message as a head and the payloads that follow it, without copying them. Payloads of up to 1 KiB
+/// in total are copied into the head, which is cheaper.
 pub fn encode(message: &Message) -> (Bytes, Vec<Bytes>) {
     let mut head = BytesMut::with_capacity(HEAD);
     let payloads = encode_into(message, &mut head);
@@ -67,8 +67,8 @@ fn encode_into(message: &Message, head: &mut BytesMut) -> Vec<Bytes> {
 
 /// Returns a digest of a stored record's version, for checking convergence from outside the cluster.
 ///
-/// Converged replicas have equal digests, although their bytes can differ in local write times and Paxos promises. `None` is equivalent to no
-/// record.
+/// Converged replicas have equal digests, although their bytes can differ in local write times and Paxos
+/// promises. `None` is equivalent to no record.
 ///
 /// # Errors
 ///

@@ -80,7 +80,8 @@ async fn compact_twice(cluster: &mut Cluster) {
     }
 }
 
-/// A stopped cluster on restored storage. The backups of the nodes in `old` are two compactions behind the others, which are at 35.
+/// A stopped cluster on restored storage. The backups of the nodes in `old` are two compactions behind the
+/// others, which are at 35.
 async fn restored_with_old_backups(old: &[u64]) -> Cluster {
     let mut cluster = nearly_compacted().await;
     let directory = tempfile::tempdir().unwrap();

@@ -5,7 +5,8 @@ use quorate_quorum::keyspace::Context;
 
 use super::*;
 
-/// Three idle nodes, of which the `stalled` ones have had that fault for long enough to report it. It needs a simulation.
+/// Three idle nodes, of which the `stalled` ones have had that fault for long enough to report it. It needs a
+/// simulation.
 async fn cluster_with(stall: &DiskStall, stalled: &[u64]) -> Cluster {
     let mut cluster = Cluster::stopped(3);
     for node in 1..=3 {

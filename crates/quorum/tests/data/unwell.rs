@@ -51,7 +51,8 @@ impl Cluster {
     }
 }
 
-/// The first renewal comes before the node has compared its clock, and the second after it has reported the drift.
+/// The first renewal comes before the node has compared its clock, and the second after it has reported the
+/// drift.
 #[tokio::test(start_paused = true)]
 async fn a_renewal_through_a_fast_clock_is_not_done_and_does_not_undo_a_sign_out() {
     for level in [Level::QUORUM, Level::ONE] {
@@ -124,7 +125,8 @@ async fn a_rare_caller_signs_in_although_its_seed_has_a_fast_clock() {
     }
 }
 
-/// The peers' snapshots have the second writes, but not yet the marks that would reveal node 1's older snapshot.
+/// The peers' snapshots have the second writes, but not yet the marks that would reveal node 1's older
+/// snapshot.
 #[tokio::test(start_paused = true)]
 async fn writes_after_a_loss_of_the_last_commits_use_no_dot_again() {
     let mut cluster = Cluster::new(3).await;

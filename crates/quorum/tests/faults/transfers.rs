@@ -324,8 +324,9 @@ async fn a_dead_source_does_not_delay_each_page_of_the_others() {
     assert!(began.elapsed() < Duration::from_secs(15), "{:?}", began.elapsed());
 }
 
-/// Adds node 4 to three members, and returns the records that it receives as a percentage of those that it stores.
-/// If `outage` is not zero, the link to its first source fails for that long in the middle of the transfer.
+/// Adds node 4 to three members, and returns the records that it receives as a percentage of those that it
+/// stores. If `outage` is not zero, the link to its first source fails for that long in the middle of the
+/// transfer.
 async fn received_in_growth(seed: u64, loss: u32, delay: Duration, outage: Duration) -> usize {
     let (network, disk) = (Network::new(), disk(14));
     let stores = paged_cluster(&network, 3, &Arc::default()).await;

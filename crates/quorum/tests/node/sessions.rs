@@ -185,7 +185,8 @@ fn a_session_continues_in_a_partitioned_zone() {
     }
 }
 
-/// The first two replicas have a session's write that is older than the tombstone grace period, and the third does not.
+/// The first two replicas have a session's write that is older than the tombstone grace period, and the third
+/// does not.
 fn beyond_the_horizon(seed: u64) -> (SansIoCluster, Token) {
     let mut cluster = SansIoCluster::new(3, seed, |config| {
         plain(config);

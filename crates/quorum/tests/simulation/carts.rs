@@ -1,5 +1,5 @@
-//! The invariants of causal keys: no acknowledged write is lost, no replaced one returns, and sessions see causes
-//! before effects.
+//! The invariants of causal keys: no acknowledged write is lost, no replaced one returns, and sessions see
+//! causes before effects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +11,8 @@ use quorate_sim::Violation;
 /// The values that a write replaces: all that its context had seen.
 pub(crate) type Cover = BTreeSet<i64>;
 
-/// The causal past of a session: the writes, of all keys, that it has made or read, and all that was in their past.
+/// The causal past of a session: the writes, of all keys, that it has made or read, and all that was in their
+/// past.
 pub(crate) type Past = BTreeSet<usize>;
 
 /// All writes and reads of causal keys, each with the moments at which it began and ended.
@@ -176,8 +177,8 @@ impl Carts {
         Ok(())
     }
 
-    /// The read must show the write, unless it was replaced, and nothing that the write replaced. `lost` and `back`
-    /// name the two invariants.
+    /// The read must show the write, unless it was replaced, and nothing that the write replaced. `lost` and
+    /// `back` name the two invariants.
     fn check_shown(
         &self,
         write: &Write,

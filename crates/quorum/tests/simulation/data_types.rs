@@ -1,4 +1,5 @@
-//! The workloads of sets, maps and counters, and the invariants of counters. Sets and maps have those of [carts](super::carts).
+//! The workloads of sets, maps and counters, and the invariants of counters. Sets and maps have those of
+//! [carts](super::carts).
 
 use bytes::Bytes;
 use quorate_core::Rng;
@@ -9,7 +10,8 @@ use quorate_sim::Violation;
 use super::carts::Cover;
 use super::options::{COUNTERS, SETS};
 
-/// An update of a set or map that adds `value`, or removes some of `state` without one. Also returns the values that it removes.
+/// An update of a set or map that adds `value`, or removes some of `state` without one. Also returns the
+/// values that it removes.
 pub(crate) fn update(
     keyspace: KeyspaceId,
     state: Option<Bytes>,
@@ -82,7 +84,8 @@ pub(crate) struct Count {
 }
 
 impl Counters {
-    /// Checks that each read has counted the settled increments once, those that are in doubt at most once, and no others.
+    /// Checks that each read has counted the settled increments once, those that are in doubt at most once,
+    /// and no others.
     pub(crate) fn check(&self, converged: Option<usize>) -> Result<(), Violation> {
         for read in &self.reads {
             let is_converged = converged.is_some_and(|converged| converged < read.begun);

@@ -1,8 +1,9 @@
-//! A replicated store under all faults: lost, duplicated and delayed messages, partitions, crashes, disk loss, pauses,
-//! clock skew, slow links, membership changes and operator errors. The checkers of `quorate-sim` verify every run.
+//! A replicated store under all faults: lost, duplicated and delayed messages, partitions, crashes, disk
+//! loss, pauses, clock skew, slow links, membership changes and operator errors. The checkers of
+//! `quorate-sim` verify every run.
 //!
-//! `QUORATE_SEEDS=0..100000 cargo test --release -p quorate-quorum --test integration simulation::a_store_keeps -- --nocapture` runs many more
-//! seeds; `QUORATE_SEED=17 cargo test …` replays one.
+//! `QUORATE_SEEDS=0..100000 cargo test --release -p quorate-quorum --test integration simulation::a_store_keeps -- --nocapture`
+//! runs many more seeds; `QUORATE_SEED=17 cargo test …` replays one.
 
 mod carts;
 mod clients;
@@ -42,8 +43,8 @@ fn a_hint_of_a_compacted_generation_leaves_its_queue() {
     Seeds::exactly(940_500..940_501, REPLAY).check(|run| simulate(run, CRDTS));
 }
 
-/// A node returns after all stores were replaced, and takes its peers for another cluster. The store then shrinks to one
-/// member, which must not suspect that it has bootstrapped by mistake.
+/// A node returns after all stores were replaced, and takes its peers for another cluster. The store then
+/// shrinks to one member, which must not suspect that it has bootstrapped by mistake.
 #[test]
 fn a_store_that_shrinks_to_one_member_ignores_an_earlier_claim() {
     Seeds::exactly(941_212..941_213, REPLAY).check(|run| simulate(run, CRDTS));

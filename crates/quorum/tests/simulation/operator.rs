@@ -111,7 +111,8 @@ impl Board {
 }
 
 impl Notes {
-    /// Whether a mistake is still in effect. The operator then makes no other, and starts no membership change.
+    /// Whether a mistake is still in effect. The operator then makes no other, and starts no membership
+    /// change.
     pub(crate) fn is_busy(&self) -> bool {
         self.outdated.is_some() || self.correction.is_some()
     }
@@ -151,7 +152,8 @@ impl Notes {
         self.backups.entry(node).or_default().push(disk.copy());
     }
 
-    /// Chooses the disk that a node restarts on. A quorum survives the loss of one, if all members have caught up.
+    /// Chooses the disk that a node restarts on. A quorum survives the loss of one, if all members have
+    /// caught up.
     pub(crate) fn mount(
         &mut self,
         node: NodeId,
@@ -202,7 +204,8 @@ impl Notes {
                 self.replaced = BTreeMap::from([(node, std::mem::replace(disk, Disk::new(rng)))]);
                 return Ok(Some(if rng.chance(500_000) { Mounted::Temporary } else { Mounted::Own }));
             }
-            // Until it reaches a peer, an outdated node serves its old records at level ONE, which sessions use.
+            // Until it reaches a peer, an outdated node serves its old records at level ONE, which sessions
+            // use.
             Mistake::OldVolume | Mistake::Restore if options.sessions => return Ok(None),
             Mistake::OldVolume | Mistake::Restore => {
                 let old = if mistake == Mistake::OldVolume {

@@ -57,8 +57,8 @@ pub(crate) struct Options {
     /// How many mistakes the operator makes at most, and how likely one is at a restart, in millionths.
     pub(crate) losses: u32,
     pub(crate) loss_chance: u32,
-    /// How long one node is down before the faults end. In some runs this exceeds the tombstone grace period. Zero for
-    /// none.
+    /// How long one node is down before the faults end. In some runs this exceeds the tombstone grace period.
+    /// Zero for none.
     pub(crate) absence: Duration,
     /// Whether clients delete everything once that node is down, and then only read.
     pub(crate) farewell: bool,
@@ -76,7 +76,8 @@ pub(crate) struct Options {
     pub(crate) weak_writes: bool,
     /// Whether several operators use procedures and submit views at once, instead of one who submits views.
     pub(crate) procedures: bool,
-    /// Whether they end with a change that stays open for long, with old volumes on two nodes, or with a restore.
+    /// Whether they end with a change that stays open for long, with old volumes on two nodes, or with a
+    /// restore.
     pub(crate) long_change: bool,
     pub(crate) old_volumes: bool,
     pub(crate) restores: bool,
@@ -85,7 +86,8 @@ pub(crate) struct Options {
     pub(crate) damage: bool,
     /// Whether the clocks are days apart from the start. Last-writer-wins writes and sessions rule that out.
     pub(crate) offset_clocks: bool,
-    /// Whether one node of the quiet cluster gets a clock that is 30 s fast, has its disk stall, or loses its last commits.
+    /// Whether one node of the quiet cluster gets a clock that is 30 s fast, has its disk stall, or loses its
+    /// last commits.
     pub(crate) fast_clock: bool,
     pub(crate) stalled_disk: bool,
     pub(crate) lost_commits: bool,
@@ -111,7 +113,8 @@ pub(crate) struct Options {
     fill_bytes_max: u32,
 }
 
-/// The fault model: all network and node faults, clock skew within the bound, and the loss of one disk at a time.
+/// The fault model: all network and node faults, clock skew within the bound, and the loss of one disk at a
+/// time.
 fn promise(is_prompt: bool) -> Promise {
     let clocks = ClockPromise {
         skew_max: Duration::from_millis(100),
@@ -126,7 +129,8 @@ fn promise(is_prompt: bool) -> Promise {
 impl Options {
     pub(crate) fn draw(swarm: &mut Swarm, modes: &[&str]) -> Self {
         let ms = Duration::from_millis;
-        // An eviction needs a spare member, membership changes and weak writes. A lost disk would excuse a lost write.
+        // An eviction needs a spare member, membership changes and weak writes. A lost disk would excuse a
+        // lost write.
         let procedures = swarm.chance("procedures", 500_000);
         let evicts = !procedures && swarm.chance("evicts", 200_000);
         let members_min = match (procedures, evicts) {
@@ -242,12 +246,14 @@ impl Options {
         }
     }
 
-    /// Whether data on a single replica can be lost: with its disk, or by a membership change while it is unreachable.
+    /// Whether data on a single replica can be lost: with its disk, or by a membership change while it is
+    /// unreachable.
     pub(crate) fn loses_copies(&self) -> bool {
         self.losses > 0 || !self.change_every.is_zero()
     }
 
-    /// Whether every acknowledged write must survive, at any level: no disk is lost, and no hint or hand-over expires.
+    /// Whether every acknowledged write must survive, at any level: no disk is lost, and no hint or hand-over
+    /// expires.
     pub(crate) fn keeps_all(&self) -> bool {
         self.losses == 0 && self.horizon != HORIZON_SHORT
     }

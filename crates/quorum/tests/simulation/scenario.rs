@@ -71,7 +71,8 @@ pub(crate) fn simulate_counting(run: &mut Run, modes: &[&str]) -> Result<Vec<Mis
     cluster.board.notes().losses = 0;
     cluster.world.heal()?;
     cluster.rest()?;
-    // A corrupt record and a long partition together can cost a write. Later, the replicas have converged first.
+    // A corrupt record and a long partition together can cost a write. Later, the replicas have converged
+    // first.
     let has_named_loss = cluster.board.notes().has_named_loss;
     if has_named_loss && !cluster.board.notes().made.contains(&Mistake::FlipRecord) {
         return Err(Violation::new("only corruption names a key as lost", "no record was corrupt"));
@@ -160,8 +161,8 @@ impl Scenario {
         Ok(())
     }
 
-    /// The operator changes the membership periodically: first to the joint view, then to the final one once all have
-    /// caught up.
+    /// The operator changes the membership periodically: first to the joint view, then to the final one once
+    /// all have caught up.
     fn submit_views(&mut self) {
         self.change = self.world.now() + self.options.change_every.max(Duration::from_millis(200));
         if let Some(cut) = self.outlasting.take() {
@@ -199,8 +200,8 @@ impl Scenario {
                     return self.tell();
                 }
                 if self.splits && self.split.is_none() {
-                    // Later writes reach neither the new members nor one other, which together can be a quorum of the
-                    // new replicas.
+                    // Later writes reach neither the new members nor one other, which together can be a
+                    // quorum of the new replicas.
                     let mut new: BTreeSet<NodeId> = next.iter().map(|member| member.node).collect();
                     new.retain(|node| !view.is_member(*node));
                     new.insert(next[self.rng.index(next.len())].node);
@@ -223,8 +224,8 @@ impl Scenario {
         self.tell();
     }
 
-    /// Partitions a member from its peers and returns the view that starts its removal. State transfer misses the
-    /// writes that the member accepts meanwhile.
+    /// Partitions a member from its peers and returns the view that starts its removal. State transfer misses
+    /// the writes that the member accepts meanwhile.
     fn evict(&mut self, view: &View) -> View {
         let mut members = view.members.clone();
         let node = members.remove(self.rng.index(members.len())).node;
@@ -331,8 +332,8 @@ impl Scenario {
             }
             match self.clients.error {
                 None => return Ok(()),
-                // What the session has seen may be gone with its only copy. The session must report that once the
-                // version has expired, so it is kept if the run can wait that long.
+                // What the session has seen may be gone with its only copy. The session must report that once
+                // the version has expired, so it is kept if the run can wait that long.
                 Some(Error::Behind) if self.options.loses_copies() && !self.options.expires_sessions() => {
                     self.clients.renew(place)
                 }

@@ -74,7 +74,8 @@ fn nodes_that_change_one_register_all_get_their_turn() {
     }
 }
 
-/// Each client reads the key and then changes it, through one of `nodes` nodes, at a round trip of about 20 ms.
+/// Each client reads the key and then changes it, through one of `nodes` nodes, at a round trip of about 20
+/// ms.
 fn contend_as_clients(nodes: u64, clients: u64, change: MakeChange, span: Duration) -> Tally {
     let mut world = World::found(nodes, AskFirst::Everyone, way::<8_000>);
     let end = world.now + span;

@@ -1,5 +1,5 @@
-//! A replicated key-value store on disk. Run it three times, with the arguments 1, 2 and 3, and type `KEY VALUE` to
-//! write or `KEY` to read.
+//! A replicated key-value store on disk. Run it three times, with the arguments 1, 2 and 3, and type
+//! `KEY VALUE` to write or `KEY` to read.
 
 #![warn(deprecated_in_future)]
 

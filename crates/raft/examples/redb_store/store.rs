@@ -1,7 +1,7 @@
 //! A key-value store on redb, as an on-disk Raft state machine.
 //!
-//! redb verifies nothing that it reads from an open file. So each row has a checksum of its key and value, in a second
-//! table: damage that changes, hides or brings back a row in one table contradicts the other.
+//! redb verifies nothing that it reads from an open file. So each row has a checksum of its key and value, in
+//! a second table: damage that changes, hides or brings back a row in one table contradicts the other.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -41,7 +41,8 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// A corrupt file opens too. The node learns of the damage from `checkpoint`, and can then restore the store.
+    /// A corrupt file opens too. The node learns of the damage from `checkpoint`, and can then restore the
+    /// store.
     pub(crate) fn open(path: impl AsRef<Path>, cache_bytes: usize) -> io::Result<Self> {
         let (path, damage, mut digest) = (std::path::absolute(path)?, Damage::default(), 0u64);
         let mut options = File::options();

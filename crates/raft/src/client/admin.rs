@@ -27,10 +27,11 @@ use crate::types::entry::{EntryId, Index, Term};
 use crate::types::error::AdminError;
 use crate::types::membership::{Change, Member, Members};
 
-/// Administers a group from another process, whatever its state machine. The `quorate-admin` program is built on it.
+/// Administers a group from another process, whatever its state machine. The `quorate-admin` program is built
+/// on it.
 ///
-/// The servers must [allow](super::ServerConfig::admin) it, or calls fail with [`ClientError::AdminDisabled`]. A change,
-/// transfer or snapshot continues if its future is dropped.
+/// The servers must [allow](super::ServerConfig::admin) it, or calls fail with
+/// [`ClientError::AdminDisabled`]. A change, transfer or snapshot continues if its future is dropped.
 #[derive(Clone)]
 pub struct Admin(Arc<Link>);
 
@@ -80,8 +81,8 @@ impl Admin {
         self.call::<MemberList>(&AdminRequest::Members, Effect::None).await.map(Members::from)
     }
 
-    /// Changes the members, as [`Node::change_members`](crate::Node::change_members) does. It waits up to the server's
-    /// `change_timeout`.
+    /// Changes the members, as [`Node::change_members`](crate::Node::change_members) does. It waits up to the
+    /// server's `change_timeout`.
     ///
     /// # Errors
     ///
@@ -124,13 +125,13 @@ impl Admin {
         Ok(EntryId::new(term, index))
     }
 
-    /// Ends a dispute: keeps one voter's state, and backs up and rebuilds the replicas that differ from it, as
-    /// [`Node::keep_replica`](crate::Node::keep_replica) does on that voter.
+    /// Ends a dispute: keeps one voter's state, and backs up and rebuilds the replicas that differ from it,
+    /// as [`Node::keep_replica`](crate::Node::keep_replica) does on that voter.
     ///
     /// # Errors
     ///
-    /// [`ClientError::Refused`] with the reason, if no state has changed. After [`ClientError::Indeterminate`], repeat the
-    /// call with the same node to resume it.
+    /// [`ClientError::Refused`] with the reason, if no state has changed. After
+    /// [`ClientError::Indeterminate`], repeat the call with the same node to resume it.
     #[doc(alias("resolve dispute", "divergence"))]
     pub async fn keep_replica(&self, node: impl Into<NodeId>) -> Result<Members, ClientError> {
         let node = node.into();
@@ -172,8 +173,8 @@ impl Admin {
         Err(ClientError::UnsafeToStop(UnsafeToStop::new(reason)))
     }
 
-    /// Asks each member for its state. It needs no leader, only one server that answers. A member's own client gets
-    /// answers even from servers that do not allow administration.
+    /// Asks each member for its state. It needs no leader, only one server that answers. A member's own
+    /// client gets answers even from servers that do not allow administration.
     ///
     /// # Errors
     ///
@@ -190,8 +191,9 @@ impl Admin {
         answers.into_iter().collect()
     }
 
-    /// Downloads a backup to a new local file, as [`Node::backup_to`](crate::Node::backup_to) writes it, and returns its
-    /// last entry. `progress` gets the number of bytes so far. The file appears only once it is verified and durable.
+    /// Downloads a backup to a new local file, as [`Node::backup_to`](crate::Node::backup_to) writes it, and
+    /// returns its last entry. `progress` gets the number of bytes so far. The file appears only once it is
+    /// verified and durable.
     ///
     /// # Cancel safety
     ///
@@ -199,7 +201,8 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// [`ClientError::File`] if the file exists or cannot be written. If the server fails meanwhile, repeat the call.
+    /// [`ClientError::File`] if the file exists or cannot be written. If the server fails meanwhile, repeat
+    /// the call.
     pub async fn backup_to(
         &self,
         path: impl AsRef<Path>,
@@ -214,7 +217,8 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// As for [`backup_to`](Self::backup_to), or [`ClientError::VersionRequired`] from a server of release 0.1.3 or earlier.
+    /// As for [`backup_to`](Self::backup_to), or [`ClientError::VersionRequired`] from a server of release
+    /// 0.1.3 or earlier.
     pub async fn backup_without_history_to(
         &self,
         path: impl AsRef<Path>,
@@ -238,7 +242,8 @@ impl Admin {
         let failed = |error: io::Error| ClientError::File(format!("{}: {error}", path.display()));
         let created = path.clone();
         let mut new = blocking(move || NewFile::create(&created)).await.map_err(failed)?;
-        // The first call finds a live server. A view of a large state may take long, so the second has more time.
+        // The first call finds a live server. A view of a large state may take long, so the second has more
+        // time.
         self.members().await?;
         let request = Request::Admin(self.encode(&start)?);
         let started =

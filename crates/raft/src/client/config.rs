@@ -17,18 +17,20 @@ use quorate_core::{Checkable, InvalidConfig};
 pub struct ClientConfig {
     /// The servers' [`Config::group`](crate::Config::group()). Default 0.
     pub group: u64,
-    /// How long a call retries: 1 ms to an hour. Keep it below half of the servers' `session_timeout`. Default 15 s.
+    /// How long a call retries: 1 ms to an hour. Keep it below half of the servers' `session_timeout`.
+    /// Default 15 s.
     #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub timeout: Duration,
-    /// How long a silent server has before the client tries another: 1 ms to an hour. It doubles when a call has
-    /// waited that long, so that a slow link still works. Default 1 s.
+    /// How long a silent server has before the client tries another: 1 ms to an hour. It doubles when a call
+    /// has waited that long, so that a slow link still works. Default 1 s.
     #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub attempt_timeout: Duration,
-    /// The most commands and queries in flight, 1 to 65,536. Further ones wait, within their `timeout`. Each concurrent
-    /// command holds a session. Default 256.
+    /// The most commands and queries in flight, 1 to 65,536. Further ones wait, within their `timeout`. Each
+    /// concurrent command holds a session. Default 256.
     pub calls_max: usize,
-    /// The most streams that wait on the server, 1 to 65,536. Up to 256 subscriptions share one. Further streams poll ten
-    /// times a second. With `calls_max` and 32 more, it should fit the server's limit of calls from one peer. Default 192.
+    /// The most streams that wait on the server, 1 to 65,536. Up to 256 subscriptions share one. Further
+    /// streams poll ten times a second. With `calls_max` and 32 more, it should fit the server's limit of
+    /// calls from one peer. Default 192.
     pub subscriptions_max: usize,
 }
 
@@ -73,13 +75,14 @@ impl Checkable for ClientConfig {
 )]
 #[non_exhaustive]
 pub struct ServerConfig {
-    /// Whether clients may change the members, move the leader, and take snapshots and backups. One with a client's credential
-    /// also needs `Access::Administer`. Default off.
+    /// Whether clients may change the members, move the leader, and take snapshots and backups. One with a
+    /// client's credential also needs `Access::Administer`. Default off.
     pub admin: bool,
-    /// The most calls in progress, 1 to 65,536, and as many urgent commands. The client retries a further one after a pause.
-    /// Default 256.
+    /// The most calls in progress, 1 to 65,536, and as many urgent commands. The client retries a further one
+    /// after a pause. Default 256.
     pub calls_max: usize,
-    /// The most bytes of requests in progress, at least 1. A larger request is accepted alone. Default 16 MiB.
+    /// The most bytes of requests in progress, at least 1. A larger request is accepted alone. Default 16
+    /// MiB.
     pub bytes_max: usize,
     /// The most waiting streams of subscriptions, 1 to 65,536. Default 256.
     pub subscriptions_max: usize,

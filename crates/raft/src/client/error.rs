@@ -23,7 +23,8 @@ pub enum ClientError {
     /// A call that has used up its timeout also ends with this error in three cases:
     ///
     /// - No server accepts the client's credential or cluster name, and most refuse it.
-    /// - Most servers belong to another cluster and none answers for the client's own, as after a redeployment on empty disks.
+    /// - Most servers belong to another cluster and none answers for the client's own, as after a
+    ///   redeployment on empty disks.
     /// - No server has ever served this client's group, and they serve other groups.
     #[error("not done: {0}")]
     Refused(String),

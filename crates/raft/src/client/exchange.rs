@@ -1,10 +1,11 @@
 //! One request to one server, which must be of the client's cluster.
 //!
-//! An address can pass to another cluster, whose node may even have the same ID. So each request names the cluster, and the server
-//! compares that before it acts. Release 0.1.2 cannot, and the client compares its replies instead.
+//! An address can pass to another cluster, whose node may even have the same ID. So each request names the
+//! cluster, and the server compares that before it acts. Release 0.1.2 cannot, and the client compares its
+//! replies instead.
 //!
-//! A restored cluster may replace the client's or be a copy beside it. So the client follows one only after it has tried the
-//! other servers for a while, and none of its own has had a leader.
+//! A restored cluster may replace the client's or be a copy beside it. So the client follows one only after
+//! it has tried the other servers for a while, and none of its own has had a leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
@@ -84,8 +85,9 @@ impl Exchange {
                 result => return receive(result, cluster.current.is_some()),
             }
         }
-        // This server cannot compare clusters. Another cluster knows none of this client's sessions, but would carry out a request
-        // that has no session. So a harmless request first shows which cluster the server belongs to.
+        // This server cannot compare clusters. Another cluster knows none of this client's sessions, but
+        // would carry out a request that has no session. So a harmless request first shows which cluster the
+        // server belongs to.
         if expected.is_some() || matches!(request, Request::Propose { once: None, .. } | Request::Admin(_)) {
             receive(send(&Request::Route, None).await, false).map_err(|failure| match failure.code {
                 Code::InDoubt => Failure { code: Code::Elsewhere, ..failure },
@@ -103,7 +105,8 @@ impl Exchange {
     fn verify(&self, node: NodeId, reply: Bytes, is_checked: bool) -> Result<Reply, Failure> {
         let reply = Reply::decode(reply)
             .map_err(|error| Code::InDoubt.because(format!("the reply of node {node}: {error}")))?;
-        // An instance that has committed nothing may not last. Nor may a recovered one before it has a leader.
+        // An instance that has committed nothing may not last. Nor may a recovered one before it has a
+        // leader.
         let theirs = if reply.token.index > 0 { reply.token.instance } else { None };
         let is_own = match &reply.result {
             Err(failure) if is_checked => failure.code != Code::OtherCluster,
@@ -168,7 +171,8 @@ impl ClusterPin {
         theirs.is_some() && !self.known().cluster.accepts(theirs)
     }
 
-    /// Returns whether a server's instance is of this cluster. A new one is a successor if the server has checked that.
+    /// Returns whether a server's instance is of this cluster. A new one is a successor if the server has
+    /// checked that.
     pub(super) fn learn(&self, theirs: Option<Instance>, is_checked: bool) -> bool {
         let cluster = &mut self.known().cluster;
         let is_unknown = theirs.is_some() && !cluster.accepts(theirs);

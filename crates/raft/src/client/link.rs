@@ -30,7 +30,8 @@ pub(crate) struct Link {
     pub(super) calls: Semaphore,
     pub(super) polls: Polls,
     seen: Mutex<Seen>,
-    /// Counts the answered commands and queries. While it grows, a call that times out is no sign of a dead server.
+    /// Counts the answered commands and queries. While it grows, a call that times out is no sign of a dead
+    /// server.
     answers: AtomicU64,
     /// Seeds the jitter of the next retry.
     retries: AtomicU64,
@@ -219,7 +220,8 @@ impl Link {
         self.send(request, effect, &mut attempts).await.map_err(|failure| attempts.error(failure))
     }
 
-    /// Repeats a request, on one server after another, until it has a final answer or the call's deadline is near.
+    /// Repeats a request, on one server after another, until it has a final answer or the call's deadline is
+    /// near.
     pub(super) async fn send(
         self: &Arc<Self>,
         request: &Request,
@@ -248,7 +250,8 @@ impl Link {
                 return Err(failure);
             }
             let pause = backoff.next_pause();
-            // The last attempt needs time for an answer, or it would turn a known outcome into an unknown one.
+            // The last attempt needs time for an answer, or it would turn a known outcome into an unknown
+            // one.
             let is_out_of_time = Instant::now() + pause + start.elapsed() / 2 >= attempts.deadline;
             if is_out_of_time {
                 return Err(self.give_up(failure, attempts));
@@ -270,7 +273,8 @@ impl Link {
         sleep(rng.duration(Duration::ZERO..pause)).await;
     }
 
-    /// The failure of a call that has used up its time. It is final if a further call would get the same answer.
+    /// The failure of a call that has used up its time. It is final if a further call would get the same
+    /// answer.
     fn give_up(&self, last: Failure, attempts: &mut Attempts) -> Failure {
         if let Route::Remote(servers) = &self.route {
             if let Some(refusal) = servers.refusal() {
@@ -281,8 +285,8 @@ impl Link {
         Failure { code, text: attempts.reason.take().unwrap_or(last.text) }
     }
 
-    /// Whether the servers have only said that they serve other groups. A client that was served before has the right name, so
-    /// it is waiting for servers that restart.
+    /// Whether the servers have only said that they serve other groups. A client that was served before has
+    /// the right name, so it is waiting for servers that restart.
     fn is_unknown_group(&self, last: &Failure, attempts: &Attempts) -> bool {
         last.code == Code::NoSuchGroup && !attempts.met_starting_server && !self.was_served.load(Relaxed)
     }
@@ -430,7 +434,8 @@ impl Link {
         reply
     }
 
-    /// Learns the members from time to time, and moves to a better server once that has answered. Both run in the background.
+    /// Learns the members from time to time, and moves to a better server once that has answered. Both run in
+    /// the background.
     fn follow(self: &Arc<Self>, server: NodeId, redirect: Redirect) {
         let interval = if redirect == Redirect::None { MEMBERS_INTERVAL } else { LEADER_INTERVAL };
         let mut seen = self.seen();
@@ -484,7 +489,8 @@ pub(super) struct Answer {
     pub(super) server: NodeId,
 }
 
-/// Moves on from a silent server when the caller gives up first. Under a short outer timeout, no attempt would fail.
+/// Moves on from a silent server when the caller gives up first. Under a short outer timeout, no attempt
+/// would fail.
 struct SilenceGuard<'a> {
     link: &'a Link,
     servers: &'a Servers,

@@ -1,7 +1,8 @@
-//! The calls of `quorate-admin` to a node of `quorate::Cluster`. They are here because both crates depend on this one.
+//! The calls of `quorate-admin` to a node of `quorate::Cluster`. They are here because both crates depend on
+//! this one.
 //!
-//! A body is the version (1 byte), and then a value in the self-describing encoding. Add variants, and fields with
-//! defaults, and rename nothing. A node of release 0.1.4 answers with [`StatusCode::Unsupported`].
+//! A body is the version (1 byte), and then a value in the self-describing encoding. Add variants, and fields
+//! with defaults, and rename nothing. A node of release 0.1.4 answers with [`StatusCode::Unsupported`].
 
 #[cfg(test)]
 mod frozen;
@@ -33,9 +34,11 @@ pub enum Request {
     RemoveNode { node: u64 },
     /// It is answered with a [`NodeReport`](report::NodeReport).
     Report,
-    /// Has the node ask all nodes for their reports. It is answered with a [`ClusterStatus`](status::ClusterStatus) as JSON text.
+    /// Has the node ask all nodes for their reports. It is answered with a
+    /// [`ClusterStatus`](status::ClusterStatus) as JSON text.
     Status,
-    /// Has `node` return its unused disk space. Any other node passes it on. It is answered with [`Reclaimed`].
+    /// Has `node` return its unused disk space. Any other node passes it on. It is answered with
+    /// [`Reclaimed`].
     ReclaimSpace {
         node: u64,
         /// `None` for all services.

@@ -105,7 +105,8 @@ impl Link {
         answer.map_err(|failure| Failure { code: Code::Elsewhere, ..failure })
     }
 
-    /// From time to time, learns the members, and leaves a follower that lags behind the leader. It runs in the background.
+    /// From time to time, learns the members, and leaves a follower that lags behind the leader. It runs in
+    /// the background.
     fn check_follower(self: &Arc<Self>, node: NodeId, leader: NodeId) {
         let mut follower = self.polls.follower();
         if follower.checked.is_some_and(|at| at.elapsed() < CHECK_INTERVAL) {

@@ -25,8 +25,8 @@ use crate::types::wire::reader::{Reader, ReaderExt};
 
 /// The transport protocol ID of clients' commands, queries and administration. The channel is the group.
 pub const CLIENT_PROTOCOL: ProtocolId = ProtocolId::new(0x0002);
-/// The transport protocol ID of subscriptions. They wait for long, so they must not use up the limit of other calls. It also
-/// takes an urgent command that [`CLIENT_PROTOCOL`] has no room for.
+/// The transport protocol ID of subscriptions. They wait for long, so they must not use up the limit of other
+/// calls. It also takes an urgent command that [`CLIENT_PROTOCOL`] has no room for.
 pub const FEED_PROTOCOL: ProtocolId = ProtocolId::new(0x0003);
 
 #[derive(Clone, PartialEq, Debug)]
@@ -56,7 +56,8 @@ pub(super) enum Request {
     Admin(Bytes),
 }
 
-/// What version 2 adds to a request: the cluster that the client uses, and the first and the last that it has left for a successor.
+/// What version 2 adds to a request: the cluster that the client uses, and the first and the last that it has
+/// left for a successor.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub(super) struct Expected {
     pub(super) current: Option<Instance>,
@@ -102,8 +103,8 @@ pub(super) struct Failure {
 
 /// Why an attempt failed. The numbers are sent, so the order is fixed.
 ///
-/// The codes from `Indeterminate` to `Denied` become the `ClientError` of the same name. Only a request of version 2 gets
-/// `Denied`, `OtherCluster` or `Successor`.
+/// The codes from `Indeterminate` to `Denied` become the `ClientError` of the same name. Only a request of
+/// version 2 gets `Denied`, `OtherCluster` or `Successor`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Code {
     /// Not done. Retry on another server.
@@ -127,14 +128,15 @@ pub(super) enum Code {
     OtherCluster,
     /// Not done. The server's cluster was restored or recovered from the expected one, which may still run.
     Successor,
-    /// Not done. The node has no server for the group, but may be starting one. The client concludes this, and no reply has it.
+    /// Not done. The node has no server for the group, but may be starting one. The client concludes this,
+    /// and no reply has it.
     NotServed,
     /// Like `NotServed`, from a node that has said [`NO_SUCH_GROUP`].
     NoSuchGroup,
 }
 
-/// Starts the text of an `Unsupported` status from a node that serves other groups, and does not expect to serve this one.
-/// It is part of the protocol. Earlier releases only show it.
+/// Starts the text of an `Unsupported` status from a node that serves other groups, and does not expect to
+/// serve this one. It is part of the protocol. Earlier releases only show it.
 pub(super) const NO_SUCH_GROUP: &str = "it has no such group, and ";
 
 impl Code {

@@ -37,7 +37,8 @@ pub struct Server {
     node: Arc<AnyNode>,
 }
 
-/// Tells the clients of a group that this transport does not serve what it serves instead. It is for `quorate::Cluster`.
+/// Tells the clients of a group that this transport does not serve what it serves instead. It is for
+/// `quorate::Cluster`.
 #[doc(hidden)]
 pub struct ServiceNames(Arc<Shared>);
 
@@ -112,7 +113,8 @@ static REGISTERED: Mutex<Vec<Weak<Shared>>> = Mutex::new(Vec::new());
 
 /// # Remote clients
 impl<S: Service> Node<S> {
-    /// Answers clients' commands, queries and subscriptions with the default settings. Call it on each member.
+    /// Answers clients' commands, queries and subscriptions with the default settings. Call it on each
+    /// member.
     ///
     /// # Errors
     ///
@@ -127,8 +129,8 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// [`StartError::Server`] for an invalid setting. [`StartError::Transport`] if the node has no running transport, or
-    /// its group is already served.
+    /// [`StartError::Server`] for an invalid setting. [`StartError::Transport`] if the node has no running
+    /// transport, or its group is already served.
     pub fn start<S: Service>(node: &Node<S>, config: ServerConfig) -> Result<Self, StartError> {
         let responder = Responder::new(&node.any, Some(Application::of::<S>()), config.admin);
         Self::register(&node.any, responder, config)
@@ -143,8 +145,9 @@ impl Server {
         Self::register(&node.any, Responder::new(&node.any, None, true), ServerConfig::default())
     }
 
-    /// Sends further commands and queries of remote clients to the other members, and waits until the accepted ones are
-    /// answered. Call it just before a planned stop, under a timeout. The server does not take such calls again.
+    /// Sends further commands and queries of remote clients to the other members, and waits until the
+    /// accepted ones are answered. Call it just before a planned stop, under a timeout. The server does not
+    /// take such calls again.
     ///
     /// # Cancel safety
     ///

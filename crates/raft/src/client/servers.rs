@@ -87,8 +87,8 @@ impl Choice {
 }
 
 impl Servers {
-    /// Uses the servers behind a name, or several names or addresses as for [`Seed::new`]. It resolves them again
-    /// whenever a server fails. Nothing connects before the first call.
+    /// Uses the servers behind a name, or several names or addresses as for [`Seed::new`]. It resolves them
+    /// again whenever a server fails. Nothing connects before the first call.
     ///
     /// # Errors
     ///
@@ -113,8 +113,8 @@ impl Servers {
         })
     }
 
-    /// Uses the servers with these IDs and addresses, for a transport that cannot dial a seed. An address may be empty
-    /// if the transport needs none.
+    /// Uses the servers with these IDs and addresses, for a transport that cannot dial a seed. An address may
+    /// be empty if the transport needs none.
     ///
     /// # Errors
     ///
@@ -182,7 +182,8 @@ impl Servers {
         Ok(state.current.unwrap_or_else(|| state.choose(node, None)))
     }
 
-    /// Why a further call would fail too: most servers refuse this client's credential, or belong to another cluster.
+    /// Why a further call would fail too: most servers refuse this client's credential, or belong to another
+    /// cluster.
     ///
     /// Fewer may be addresses that another deployment has taken over during an outage.
     #[doc(hidden)]
@@ -204,7 +205,8 @@ impl Servers {
         })
     }
 
-    /// Records an answer from a member of another cluster. Only the chosen server's address is known, so only that one counts.
+    /// Records an answer from a member of another cluster. Only the chosen server's address is known, so only
+    /// that one counts.
     pub(super) fn met_other_cluster(&self, node: NodeId) {
         let mut state = self.lock();
         let Some(Choice { turn, .. }) = state.current.filter(|choice| choice.node == node) else { return };
@@ -214,8 +216,8 @@ impl Servers {
         state.takeover.record(name, turn, &named);
     }
 
-    /// Records an answer from a server through which this client's cluster may return: a member without a leader, a restored
-    /// copy, or a node that waits on an empty disk.
+    /// Records an answer from a server through which this client's cluster may return: a member without a
+    /// leader, a restored copy, or a node that waits on an empty disk.
     pub(super) fn met_possible_member(&self) {
         self.lock().takeover = Takeover::default();
     }
@@ -262,7 +264,8 @@ impl Servers {
         }
     }
 
-    /// Whether the client has looked for its own cluster for long enough to let a successor at the chosen server replace it.
+    /// Whether the client has looked for its own cluster for long enough to let a successor at the chosen
+    /// server replace it.
     pub(super) fn may_follow(&self, node: NodeId) -> bool {
         let state = self.lock();
         state.successor.as_ref().is_some_and(Successor::may_replace)
@@ -293,7 +296,8 @@ impl Servers {
         self.disconnect(node);
     }
 
-    /// Lets the transport replace another cluster's node by this cluster's with the same ID. The application may use it too.
+    /// Lets the transport replace another cluster's node by this cluster's with the same ID. The application
+    /// may use it too.
     fn disconnect(&self, node: NodeId) {
         match self.listed.iter().find(|(id, address)| *id == node && !address.is_empty()) {
             // A new connection resolves the name again.
@@ -346,7 +350,8 @@ impl Servers {
         *node
     }
 
-    /// Joins the search in progress, or starts one. Each caller drives it, so one that is no longer polled blocks nobody.
+    /// Joins the search in progress, or starts one. Each caller drives it, so one that is no longer polled
+    /// blocks nobody.
     fn search(&self, state: &mut State) -> (u64, Searching) {
         if let Some(search) = state.search.as_ref().and_then(WeakShared::upgrade) {
             return (state.searches, search);

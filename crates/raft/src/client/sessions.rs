@@ -27,7 +27,8 @@ struct Session {
     renewed: Instant,
 }
 
-/// Returns a session when its call ends or is cancelled. The next command's higher number then fences this one.
+/// Returns a session when its call ends or is cancelled. The next command's higher number then fences this
+/// one.
 pub(crate) struct Borrowed {
     pool: Arc<Sessions>,
     session: Option<Session>,
@@ -96,14 +97,15 @@ impl Sessions {
         }
     }
 
-    /// Takes an idle session. It drops the sessions that might expire between two attempts, which would leave an outcome unknown.
+    /// Takes an idle session. It drops the sessions that might expire between two attempts, which would leave
+    /// an outcome unknown.
     fn take(&self) -> Option<Session> {
         let mut idle = self.lock();
         std::iter::from_fn(|| idle.pop()).find(|session| session.renewed.elapsed() < session.timeout / 2)
     }
 
-    /// Runs on a task, so that a cancelled call leaves its session to the next. Otherwise a caller with a short timeout
-    /// could use up the cluster's sessions.
+    /// Runs on a task, so that a cancelled call leaves its session to the next. Otherwise a caller with a
+    /// short timeout could use up the cluster's sessions.
     async fn open(self: &Arc<Self>, mut attempts: Attempts) -> Result<Borrowed, ClientError> {
         attempts.acquire(&self.openings).await?.forget();
         let sessions = Arc::clone(self);

@@ -10,8 +10,8 @@ pub fn runtime_id() -> Option<Id> {
     Handle::try_current().ok().map(|runtime| runtime.id())
 }
 
-/// Runs `work` on a task, so that it releases what it holds even if the caller stops polling. Dropping the future cancels
-/// it. Returns `None` if the runtime shuts down.
+/// Runs `work` on a task, so that it releases what it holds even if the caller stops polling. Dropping the
+/// future cancels it. Returns `None` if the runtime shuts down.
 pub async fn in_task<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Option<T> {
     let mut task = JoinSet::new();
     task.spawn(work);

@@ -1,4 +1,5 @@
-//! The task that acquires, renews and releases one claim. It outlives its caller, which makes calls cancel-safe.
+//! The task that acquires, renews and releases one claim. It outlives its caller, which makes calls
+//! cancel-safe.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -68,8 +69,8 @@ struct Claim {
     value: String,
     ttl: Duration,
     wait: Wait,
-    /// The session of a client's unanswered `Acquire`. The next request uses it too, because it may take another route
-    /// and must not be overtaken.
+    /// The session of a client's unanswered `Acquire`. The next request uses it too, because it may take
+    /// another route and must not be overtaken.
     unanswered: Mutex<Option<Borrowed>>,
 }
 
@@ -130,7 +131,8 @@ impl Claim {
         loop {
             let sent = Instant::now();
             let reply = self.send(request.clone(), attempt_timeout).await;
-            // On a slow link, requests that are all abandoned would keep the lock without the caller's knowing.
+            // On a slow link, requests that are all abandoned would keep the lock without the caller's
+            // knowing.
             let took = sent.elapsed();
             attempt_timeout = self.interval().max(took * 2);
             match reply {

@@ -52,7 +52,8 @@ pub enum LockError {
     /// A read failed.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// A call of a [`LockClient`](super::LockClient) failed. A claim that it left expires after its time to live.
+    /// A call of a [`LockClient`](super::LockClient) failed. A claim that it left expires after its time to
+    /// live.
     #[error(transparent)]
     Client(#[from] ClientError),
 }

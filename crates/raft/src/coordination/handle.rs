@@ -9,8 +9,8 @@ use quorate_driver::handle::{Events, Replicated, Stop, Unhealthy, UnsafeToStop, 
 use super::Coordinator;
 use crate::engine::{Event, Status};
 
-/// The status and the events are those of the [Raft node](Coordinator::node). Use [`observe`](Coordinator::observe) to
-/// follow a lock.
+/// The status and the events are those of the [Raft node](Coordinator::node). Use
+/// [`observe`](Coordinator::observe) to follow a lock.
 impl Handle for Coordinator {
     type Status = Status;
     type Event = Event;

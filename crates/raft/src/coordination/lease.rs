@@ -63,8 +63,9 @@ impl Lease {
     ///
     /// # Errors
     ///
-    /// [`LockError::Propose`] if the node has stopped, or no quorum answered within 5 s or the `ttl`, whichever is
-    /// shorter. The release continues in the background for one `ttl`, by which the lease has expired anyway.
+    /// [`LockError::Propose`] if the node has stopped, or no quorum answered within 5 s or the `ttl`,
+    /// whichever is shorter. The release continues in the background for one `ttl`, by which the lease has
+    /// expired anyway.
     #[doc(alias = "unlock")]
     pub async fn release(self) -> Result<(), LockError> {
         drop(self.interest);

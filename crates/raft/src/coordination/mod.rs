@@ -59,7 +59,8 @@ enum Access {
     Remote(Client<LockTable>),
 }
 
-// A client's state is behind locks and stays valid after a panic. `Observer` has these traits in released versions.
+// A client's state is behind locks and stays valid after a panic. `Observer` has these traits in released
+// versions.
 impl std::panic::UnwindSafe for Access {}
 impl std::panic::RefUnwindSafe for Access {}
 
@@ -124,8 +125,8 @@ impl Coordinator {
 
     /// Waits for the lock. Waiters are served in order of arrival, and the lock is not reentrant.
     ///
-    /// `ttl` is how long the lock outlives a holder that has crashed, from 100 ms to 24 hours. Make it several
-    /// times `election_timeout_max`, so that the lease survives a Raft election.
+    /// `ttl` is how long the lock outlives a holder that has crashed, from 100 ms to 24 hours. Make it
+    /// several times `election_timeout_max`, so that the lease survives a Raft election.
     ///
     /// The call also waits while there is no quorum. Use `tokio::time::timeout` to limit it.
     ///
@@ -135,8 +136,8 @@ impl Coordinator {
     ///
     /// # Errors
     ///
-    /// [`LockError`] for an invalid argument, a `ttl` too short for the network, a full table, a node that is stopped or
-    /// misconfigured, or a transport that has shut down.
+    /// [`LockError`] for an invalid argument, a `ttl` too short for the network, a full table, a node that is
+    /// stopped or misconfigured, or a transport that has shut down.
     pub async fn lock(&self, name: &str, ttl: Duration) -> Result<Lease, LockError> {
         self.campaign(name, "", ttl).await
     }

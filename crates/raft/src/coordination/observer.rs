@@ -43,8 +43,8 @@ impl Observer {
     ///
     /// # Errors
     ///
-    /// [`LockError::Read`] once the node has stopped, or its transport has shut down. [`LockError::Propose`] within
-    /// seconds if the node is misconfigured or was removed from the group.
+    /// [`LockError::Read`] once the node has stopped, or its transport has shut down. [`LockError::Propose`]
+    /// within seconds if the node is misconfigured or was removed from the group.
     pub async fn next(&mut self) -> Result<Option<Holder>, LockError> {
         match &self.access.clone() {
             access @ Access::Member(coordinator) => race(self.changed(coordinator), access.cut_off())

@@ -11,10 +11,12 @@ use super::table::Held;
 use super::{Access, Holder, Lease, LockError, LockTable, Observer, RETRY_PAUSE};
 use crate::client::{Client, ClientConfig, ClientError, Servers};
 
-/// Locks and elections on a remote group of [`Coordinator`](super::Coordinator)s. Clones share the connection.
+/// Locks and elections on a remote group of [`Coordinator`](super::Coordinator)s. Clones share the
+/// connection.
 ///
-/// Each member serves them with `coordinator.node().serve()`. The methods are those of a `Coordinator`, with the same
-/// guarantees and cancel safety. They fail with [`LockError::Client`] where a member's would fail for lack of a quorum.
+/// Each member serves them with `coordinator.node().serve()`. The methods are those of a `Coordinator`, with
+/// the same guarantees and cancel safety. They fail with [`LockError::Client`] where a member's would fail
+/// for lack of a quorum.
 #[derive(Clone, Debug)]
 pub struct LockClient(Client<LockTable>);
 

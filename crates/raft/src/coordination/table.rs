@@ -42,7 +42,8 @@ struct Claim {
     token: Option<u64>,
 }
 
-/// A log entry. Repeating one is harmless, so retries need no session. Add variants at the end, and rename nothing.
+/// A log entry. Repeating one is harmless, so retries need no session. Add variants at the end, and rename
+/// nothing.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
     /// Adds a claim, or renews it if it exists.
@@ -195,7 +196,8 @@ impl SerdeStateMachine for LockTable {
         if unix_time.is_zero() {
             return Reply::NoClock;
         }
-        // A restore from a backup takes the counter back. The wall clock carries it past the forgotten tokens.
+        // A restore from a backup takes the counter back. The wall clock carries it past the forgotten
+        // tokens.
         self.last_token = self.last_token.max(unix_time.as_micros() as u64);
         self.now = context.lease_clock();
         if self.next_expiry <= self.now {

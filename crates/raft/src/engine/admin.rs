@@ -1,8 +1,8 @@
 //! Administrative calls, on the node that received them.
 //!
 //! The node polls the leader for a [`Report`] and decides from that. A change is sent as a compare-and-set on
-//! the configuration's version, so resending it to any leader applies it at most once. Before that, the node greets
-//! the new members, to refuse one that belongs to another cluster.
+//! the configuration's version, so resending it to any leader applies it at most once. Before that, the node
+//! greets the new members, to refuse one that belongs to another cluster.
 
 use quorate_core::{NodeId, Time};
 
@@ -47,7 +47,8 @@ impl Context<'_> {
 struct Call {
     id: u64,
     request: AdminRequest,
-    /// A random number that a change writes into the configuration, by which the call recognizes its own effect.
+    /// A random number that a change writes into the configuration, by which the call recognizes its own
+    /// effect.
     token: u64,
     began: Time,
     /// Reports for earlier queries are older than the call.
@@ -172,7 +173,8 @@ impl Call {
     }
 }
 
-/// Whether so many changes have followed that the configuration no longer shows if the one that was sent is among them.
+/// Whether so many changes have followed that the configuration no longer shows if the one that was sent is
+/// among them.
 fn may_have_dropped_token(committed: &Configuration, sent: &Configuration) -> bool {
     committed.changes.len() >= Change::TOKENS_KEPT && !sent.changes.contains(&committed.changes[0])
 }

@@ -1,8 +1,8 @@
 //! Applies committed entries to a state machine, with the clocks and client sessions.
 //!
-//! Generic code is compiled again for each state machine type, in the user's crate. So only three small parts know the
-//! type: [`Applier`], which is a shell, the adapter in [`machine`], and the loop over commands in [`batch`]. Everything
-//! else is in [`AnyApplier`], and is compiled once.
+//! Generic code is compiled again for each state machine type, in the user's crate. So only three small parts
+//! know the type: [`Applier`], which is a shell, the adapter in [`machine`], and the loop over commands in
+//! [`batch`]. Everything else is in [`AnyApplier`], and is compiled once.
 
 mod any;
 mod batch;
@@ -37,8 +37,9 @@ use crate::types::error::{Misconfiguration, ProposeError};
 use crate::types::state_machine::interceptor::Interceptor;
 use crate::types::state_machine::{SnapshotWriter, StateMachine};
 
-/// A [`StateMachine`] with its replicated clocks and client sessions. It carries out the engine's outputs for the
-/// state machine. It does no I/O of its own, except to store the sessions of a state machine on disk and to record a panic.
+/// A [`StateMachine`] with its replicated clocks and client sessions. It carries out the engine's outputs for
+/// the state machine. It does no I/O of its own, except to store the sessions of a state machine on disk and
+/// to record a panic.
 pub struct Applier<S: StateMachine>(AnyApplier<Machine<S>>);
 
 /// The answer to a proposal: a response, or `None` for opening and closing a session.
@@ -115,7 +116,8 @@ impl<S: StateMachine> Applier<S> {
         self.0.state.facts.is_on_disk
     }
 
-    /// The stored fields that the state machine has dropped since the last call, because its types lack them. Report them.
+    /// The stored fields that the state machine has dropped since the last call, because its types lack them.
+    /// Report them.
     #[inline]
     pub fn take_dropped_fields(&mut self) -> Option<Vec<String>> {
         self.0.state.drops.take_fields()
@@ -132,8 +134,8 @@ impl<S: StateMachine> Applier<S> {
         self.0.machine.apply_batch(&mut self.0.state, batch, Vec::new())
     }
 
-    /// Carries out [`EngineOutput::SyncStateMachine`](super::EngineOutput::SyncStateMachine), and returns the input
-    /// that reports it.
+    /// Carries out [`EngineOutput::SyncStateMachine`](super::EngineOutput::SyncStateMachine), and returns the
+    /// input that reports it.
     ///
     /// # Errors
     ///
@@ -142,7 +144,8 @@ impl<S: StateMachine> Applier<S> {
         self.as_any().start_flush()?.wait()
     }
 
-    /// Carries out [`EngineOutput::Digest`](super::EngineOutput::Digest), and returns the input that reports it.
+    /// Carries out [`EngineOutput::Digest`](super::EngineOutput::Digest), and returns the input that reports
+    /// it.
     ///
     /// # Errors
     ///

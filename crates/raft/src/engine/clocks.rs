@@ -1,7 +1,7 @@
 //! The clocks with which a leader stamps commands.
 //!
-//! The replicated wall clock does not go back, so one stamp from the future would freeze it. The leader therefore
-//! compares its clock with those in the voters' hellos.
+//! The replicated wall clock does not go back, so one stamp from the future would freeze it. The leader
+//! therefore compares its clock with those in the voters' hellos.
 
 use std::time::{Duration, SystemTime};
 

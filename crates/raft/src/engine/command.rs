@@ -9,8 +9,8 @@ use crate::types::error::ProposeError;
 use crate::types::membership::Revision;
 use crate::types::state_machine::{Command, CommandError, StateMachine};
 
-/// A command for [`EngineInput::Propose`](super::EngineInput::Propose). The engine appends it in the encoding of the
-/// cluster's format, and only if the cluster has the application version that it needs.
+/// A command for [`EngineInput::Propose`](super::EngineInput::Propose). The engine appends it in the encoding
+/// of the cluster's format, and only if the cluster has the application version that it needs.
 #[derive(Clone, Debug)]
 pub struct EncodedCommand {
     pub(super) bytes: Bytes,
@@ -30,7 +30,8 @@ pub(crate) enum Priority {
 }
 
 impl Priority {
-    /// A limit on pending proposals, for one of this priority. Normal proposals cannot fill the half that urgent ones have in addition.
+    /// A limit on pending proposals, for one of this priority. Normal proposals cannot fill the half that
+    /// urgent ones have in addition.
     pub(crate) fn limit(self, max: usize) -> usize {
         if self == Self::Urgent { max.saturating_mul(2) } else { max }
     }
@@ -59,7 +60,8 @@ impl EncodedCommand {
     ///
     /// # Errors
     ///
-    /// Also if the schema is strict and the command loses a field in its own encoding, which would stop each node that applies it.
+    /// Also if the schema is strict and the command loses a field in its own encoding, which would stop each
+    /// node that applies it.
     pub fn with_schema<S: StateMachine>(
         command: &S::Command,
         status: &Status,
@@ -68,8 +70,8 @@ impl EncodedCommand {
         Self::with_status::<S>(command, None, schema, || *status).map(|(encoded, _)| encoded)
     }
 
-    /// Reads the status only if the command depends on it, because a node's handles share it behind a lock. Also returns what the
-    /// check of the encoding has decoded, unless that has lost data.
+    /// Reads the status only if the command depends on it, because a node's handles share it behind a lock.
+    /// Also returns what the check of the encoding has decoded, unless that has lost data.
     pub(crate) fn with_status<S: StateMachine>(
         command: &S::Command,
         source: Option<&[u8]>,
@@ -152,8 +154,8 @@ impl Conditions {
     }
 }
 
-/// A committed command that does not decode, or that loses a field under a strict schema, would stop every node, also after a
-/// restart. `source` is known to decode.
+/// A committed command that does not decode, or that loses a field under a strict schema, would stop every
+/// node, also after a restart. `source` is known to decode.
 fn checked<S: StateMachine>(
     encoded: Result<Bytes, CommandError>,
     source: Option<&[u8]>,

@@ -1,32 +1,37 @@
 //! The Raft algorithm, from the paper (Ongaro and Ousterhout, 2014) and from Ongaro's thesis.
 //!
-//! Raft keeps the same log of commands on each node of a cluster. Each node applies the committed entries in order, so all
-//! state machines go through the same states. The cluster makes progress while a majority of its voters can reach each other.
+//! Raft keeps the same log of commands on each node of a cluster. Each node applies the committed entries in
+//! order, so all state machines go through the same states. The cluster makes progress while a majority of
+//! its voters can reach each other.
 //!
-//! This module imports nothing from the engine's operational parts, such as repair, verification, stop checks, versions and
-//! sleep. It asks them the questions in [`Hooks`], and tells them what has changed. It does no I/O: a function changes the
-//! [`State`], and queues writes and messages in its outbox.
+//! This module imports nothing from the engine's operational parts, such as repair, verification, stop
+//! checks, versions and sleep. It asks them the questions in [`Hooks`], and tells them what has changed. It
+//! does no I/O: a function changes the [`State`], and queues writes and messages in its outbox.
 //!
 //! # The algorithm
 //!
-//! 1. **Terms** ([`dispatch`], [`transitions`]). Time is divided into numbered terms, each with at most one leader. Each message
-//!    carries its sender's term. A node that sees a newer term becomes a follower in it, and a message from an older term
-//!    changes nothing.
-//! 2. **Election** ([`election`]). A follower that hears no leader for a random time becomes a candidate in the next term. It
-//!    leads once a majority has voted for it. A node votes once in a term, and only for a log that is at least as up to date as
-//!    its own. Any two majorities share a node, so a term has one leader, and that leader has each committed entry.
-//! 3. **Replication** ([`replication`]). The leader appends a command to its log, and sends it together with the index and term
-//!    of the entry before. A follower accepts it only if it has that entry, so the two logs are then equal up to there. After a
-//!    rejection the leader goes back until the logs match, and the follower drops its conflicting entries.
-//! 4. **Commit** ([`Replication::advance_commit`]). An entry of the leader's own term is committed once a majority has it on
-//!    disk. That commits all earlier entries too. A new leader therefore starts with a blank entry.
+//! 1. **Terms** ([`dispatch`], [`transitions`]). Time is divided into numbered terms, each with at most one
+//!    leader. Each message carries its sender's term. A node that sees a newer term becomes a follower in it,
+//!    and a message from an older term changes nothing.
+//! 2. **Election** ([`election`]). A follower that hears no leader for a random time becomes a candidate in
+//!    the next term. It leads once a majority has voted for it. A node votes once in a term, and only for a
+//!    log that is at least as up to date as its own. Any two majorities share a node, so a term has one
+//!    leader, and that leader has each committed entry.
+//! 3. **Replication** ([`replication`]). The leader appends a command to its log, and sends it together with
+//!    the index and term of the entry before. A follower accepts it only if it has that entry, so the two
+//!    logs are then equal up to there. After a rejection the leader goes back until the logs match, and the
+//!    follower drops its conflicting entries.
+//! 4. **Commit** ([`Replication::advance_commit`]). An entry of the leader's own term is committed once a
+//!    majority has it on disk. That commits all earlier entries too. A new leader therefore starts with a
+//!    blank entry.
 //! 5. **Apply** ([`applying`]). Each node hands the committed entries to its state machine, in order.
-//! 6. **Reads** ([`reads`], [`lease`]). The leader notes its commit index, and has a majority confirm that it still leads. The
-//!    read runs once that index is applied. A lease saves the confirmation.
-//! 7. **Snapshots** ([`snapshots`]). A snapshot of the state machine replaces the start of the log. A follower that needs
-//!    discarded entries gets the leader's snapshot.
-//! 8. **Membership** ([`membership`], [`bootstrap`], [`leader_transfer`]). The set of voters is an entry in the log. It changes
-//!    through a joint configuration, which needs a majority of both the old and the new voters.
+//! 6. **Reads** ([`reads`], [`lease`]). The leader notes its commit index, and has a majority confirm that it
+//!    still leads. The read runs once that index is applied. A lease saves the confirmation.
+//! 7. **Snapshots** ([`snapshots`]). A snapshot of the state machine replaces the start of the log. A
+//!    follower that needs discarded entries gets the leader's snapshot.
+//! 8. **Membership** ([`membership`], [`bootstrap`], [`leader_transfer`]). The set of voters is an entry in
+//!    the log. It changes through a joint configuration, which needs a majority of both the old and the new
+//!    voters.
 //!
 //! # Figure 2 of the paper
 //!
@@ -67,17 +72,17 @@
 //!
 //! # Differences from the paper
 //!
-//! * Requests and replies are one-way messages, which may be lost, repeated or reordered. A reply therefore names what it
-//!   answers: `AppendAccepted` carries the matched index.
+//! * Requests and replies are one-way messages, which may be lost, repeated or reordered. A reply therefore
+//!   names what it answers: `AppendAccepted` carries the matched index.
 //! * A heartbeat is a message of its own, and not an empty `Append`.
 //! * A node asks for pre-votes before it enters a new term, and a leader without a quorum steps down.
-//! * Writes are asynchronous. A leader sends entries while it writes them, and a node counts its own vote or its own copy of an
-//!   entry only once [`Consensus::persisted`] reports it as durable.
-//! * A voter is a node together with one store. A node with a replaced disk has forgotten its votes, so it does not count until
-//!   a membership change names its new store.
+//! * Writes are asynchronous. A leader sends entries while it writes them, and a node counts its own vote or
+//!   its own copy of an entry only once [`Consensus::persisted`] reports it as durable.
+//! * A voter is a node together with one store. A node with a replaced disk has forgotten its votes, so it
+//!   does not count until a membership change names its new store.
 //!
-//! The scripts in `tests/scripts` show these rules message by message, and `tests/model.rs` checks the safety properties of the
-//! paper's figure 3 in each interleaving of a small cluster.
+//! The scripts in `tests/scripts` show these rules message by message, and `tests/model.rs` checks the safety
+//! properties of the paper's figure 3 in each interleaving of a small cluster.
 
 pub(super) mod applying;
 pub(super) mod bootstrap;
@@ -130,7 +135,8 @@ impl Consensus {
         }
     }
 
-    /// Handles a write that has become durable. It may hold a candidate's own vote, or a leader's own copy of entries.
+    /// Handles a write that has become durable. It may hold a candidate's own vote, or a leader's own copy of
+    /// entries.
     pub(super) fn persisted(&mut self, state: &mut State, hooks: &mut impl Hooks, id: WriteId) {
         if !state.persisted(id) {
             return;

@@ -1,5 +1,5 @@
-//! Which inputs can wait for the driver's next turn. With many busy groups, a turn costs more than its work, because
-//! the group's state has left the processor's cache.
+//! Which inputs can wait for the driver's next turn. With many busy groups, a turn costs more than its work,
+//! because the group's state has left the processor's cache.
 
 use quorate_core::NodeId;
 
@@ -9,7 +9,8 @@ use crate::types::envelope::Envelope;
 use crate::types::message::Payload;
 
 impl Engine {
-    /// A key for [`is_deferred`]: flags, and above them the commit index. The node must be available and awake.
+    /// A key for [`is_deferred`]: flags, and above them the commit index. The node must be available and
+    /// awake.
     pub(crate) fn deferral_key(&self) -> u64 {
         let state = &self.state;
         let commit = self.state.log.commit();
@@ -37,8 +38,8 @@ impl Engine {
         (commit << FLAG_BITS) | flag(APPLIED, applied) | flag(PERSISTED, persisted) | flag(ACCEPTED, accepted)
     }
 
-    /// Takes the follower's acknowledgement of this write, if nothing else waits for the disk. The caller may send it
-    /// once the write is durable, without a turn.
+    /// Takes the follower's acknowledgement of this write, if nothing else waits for the disk. The caller may
+    /// send it once the write is durable, without a turn.
     pub(crate) fn take_acknowledgement(&mut self, write: WriteId) -> Option<(NodeId, Envelope)> {
         if self.state.is_stopped() { None } else { self.state.outbox.take_acknowledgement(write.sequence) }
     }

@@ -1,4 +1,5 @@
-//! Routes each message from a peer: a Raft message to [`consensus`](super::consensus), and a control message to its part.
+//! Routes each message from a peer: a Raft message to [`consensus`](super::consensus), and a control message
+//! to its part.
 
 use quorate_core::NodeId;
 
@@ -137,7 +138,8 @@ impl Engine {
             {
                 proposals.returned(state, sequence, oldest, &commands);
             }
-            // Neither the log nor the state machine is involved, so a member that lags or has stalled replies at once.
+            // Neither the log nor the state machine is involved, so a member that lags or has stalled replies
+            // at once.
             Transcoding::Request { boot, number, version, commands } if own.version < version => {
                 let results = own.transcode_all(state, commands);
                 let reply = Transcoding::Reply { boot, number, version: own.version, results };

@@ -1,6 +1,7 @@
 //! What the driver of a `Node` may read and change, beyond the public interface.
 //!
-//! The driver does not repeat a setting when a corrupt log is replaced, so `Parts::inherit` must keep each one.
+//! The driver does not repeat a setting when a corrupt log is replaced, so `Parts::inherit` must keep each
+//! one.
 
 use quorate_transport::Transport;
 
@@ -10,12 +11,12 @@ use crate::types::error::Misconfiguration;
 use crate::types::identity::Identity;
 
 impl Engine {
-    /// Turns on the features that `Node`'s driver supports. They are off by default, because they produce outputs that a user's
-    /// own driver does not expect.
+    /// Turns on the features that `Node`'s driver supports. They are off by default, because they produce
+    /// outputs that a user's own driver does not expect.
     pub(crate) fn run_in_node(&mut self, applier: &mut AnyApplier, can_replace_log: bool) {
-        // A strict schema refuses stored fields that the user's types lack, unless a newer program can be assumed to have
-        // written them. `program` is a hash of this program's types and version, and is `None` under other schemas. The
-        // identity records the last program that has read this node's data.
+        // A strict schema refuses stored fields that the user's types lack, unless a newer program can be
+        // assumed to have written them. `program` is a hash of this program's types and version, and is
+        // `None` under other schemas. The identity records the last program that has read this node's data.
         let program = applier.program();
         let state = &mut self.state;
         // A node that starts empty will hold only what its cluster sends it.
@@ -31,7 +32,8 @@ impl Engine {
         self.parts.repairs.can_replace_log = can_replace_log;
         // An idle follower asks a new leader how far behind it is, for `Status::availability`.
         self.parts.readiness.is_monitored = true;
-        // The node tries its migration before it declares a newer application version, whose commit cannot be undone.
+        // The node tries its migration before it declares a newer application version, whose commit cannot be
+        // undone.
         self.parts.versions.try_migrations(state, program);
     }
 
@@ -41,7 +43,8 @@ impl Engine {
     pub(crate) fn bind_cluster(&mut self, transport: &dyn Transport) -> Result<(), Misconfiguration> {
         let local = transport.local().cluster;
         self.parts.handshake.cluster_name = local.is_named().then_some(local);
-        // While the cluster changes to a name, the transport has "adopted" that name. It is compared, but not stored yet.
+        // While the cluster changes to a name, the transport has "adopted" that name. It is compared, but not
+        // stored yet.
         let configured = transport.adopted_cluster().unwrap_or(local);
         match self.state.identity().name {
             Some(stored) if stored != configured => {
@@ -51,13 +54,15 @@ impl Engine {
         }
     }
 
-    /// Notes whether this node still waits for its address to be recorded, or for its role. Only the task that joins the
-    /// cluster through a seed knows that. While the node waits, a peer that checks whether it may stop counts it as unhealthy.
+    /// Notes whether this node still waits for its address to be recorded, or for its role. Only the task
+    /// that joins the cluster through a seed knows that. While the node waits, a peer that checks whether it
+    /// may stop counts it as unhealthy.
     pub(crate) fn set_unsettled(&mut self, is_unsettled: bool) {
         self.parts.stop_checks.is_unsettled = is_unsettled;
     }
 
-    /// Whether the state machine is corrupt or has diverged, and is out of use until a leader's snapshot replaces it.
+    /// Whether the state machine is corrupt or has diverged, and is out of use until a leader's snapshot
+    /// replaces it.
     pub(crate) fn is_quarantined(&self) -> bool {
         self.parts.repairs.is_quarantined()
     }

@@ -38,7 +38,8 @@ pub enum Event {
         last: EntryId,
     },
     /// On the leader: a follower refused a snapshot that is larger than the follower's
-    /// [`snapshot_bytes_max`](crate::Config::snapshot_bytes_max). The leader offers it again from time to time.
+    /// [`snapshot_bytes_max`](crate::Config::snapshot_bytes_max). The leader offers it again from time to
+    /// time.
     SnapshotRefused {
         /// The follower.
         node: NodeId,
@@ -74,7 +75,8 @@ pub enum Event {
     FaultToleranceChanged {
         /// The number of voters.
         voters: usize,
-        /// The voters that are unreachable, on a replaced disk, or without progress for `disk_stall_max`. Empty once all are back.
+        /// The voters that are unreachable, on a replaced disk, or without progress for `disk_stall_max`.
+        /// Empty once all are back.
         unavailable: Vec<NodeId>,
     },
     /// This node's disk lacks entries that it acknowledged, for instance because an old copy was restored.
@@ -88,8 +90,8 @@ pub enum Event {
     },
     /// A problem needs an operator. Repeated every 30 s while it lasts.
     Misconfigured(Misconfiguration),
-    /// A replica's state differs from the others' after the same commands, so `apply` is not deterministic. All
-    /// reachable members emit it, at most every 30 s while the state changes.
+    /// A replica's state differs from the others' after the same commands, so `apply` is not deterministic.
+    /// All reachable members emit it, at most every 30 s while the state changes.
     #[doc(alias("corruption", "inconsistency"))]
     #[non_exhaustive]
     Diverged {
@@ -99,22 +101,24 @@ pub enum Event {
         /// The last applied entry when the states were compared.
         index: Index,
     },
-    /// This node has learned that the replicas differ and that no majority has the same state. The node keeps serving, and
-    /// [`Status::is_disputed`](crate::Status::is_disputed) is set while the [dispute](crate::manual::repair#disputes) lasts.
+    /// This node has learned that the replicas differ and that no majority has the same state. The node keeps
+    /// serving, and [`Status::is_disputed`](crate::Status::is_disputed) is set while the
+    /// [dispute](crate::manual::repair#disputes) lasts.
     #[doc(alias("divergence", "nondeterminism"))]
     #[non_exhaustive]
     Disputed {
         /// The usual causes and the remedy, for an operator.
         advice: &'static str,
     },
-    /// An operator has ended a [dispute](crate::manual::repair#disputes) by choosing one replica's state. All reachable members
-    /// have that state.
+    /// An operator has ended a [dispute](crate::manual::repair#disputes) by choosing one replica's state. All
+    /// reachable members have that state.
     #[non_exhaustive]
     ReplicaKept {
         /// The replica that was kept.
         node: NodeId,
     },
-    /// This node's state differs from the state that the cluster keeps. The backup step is over, so the state can be rebuilt.
+    /// This node's state differs from the state that the cluster keeps. The backup step is over, so the state
+    /// can be rebuilt.
     #[non_exhaustive]
     StateBackedUp {
         /// The last entry that the state has applied.
@@ -130,7 +134,8 @@ pub enum Event {
         /// The error of the storage or the state machine.
         reason: String,
     },
-    /// The state could not be encoded, so the node took no snapshot. Its log grows until a later attempt succeeds.
+    /// The state could not be encoded, so the node took no snapshot. Its log grows until a later attempt
+    /// succeeds.
     #[non_exhaustive]
     SnapshotFailed {
         /// The encoder's error.
@@ -143,13 +148,15 @@ pub enum Event {
         /// The difference.
         by: Duration,
     },
-    /// A node with a [`Seed`](crate::Seed) has not formed or joined a cluster yet. Emitted each time the reason changes.
+    /// A node with a [`Seed`](crate::Seed) has not formed or joined a cluster yet. Emitted each time the
+    /// reason changes.
     Waiting(Doubt),
-    /// On a leader with a [`Seed`](crate::Seed): the leader has changed the members, or has tried to. The [`Decision`] says
-    /// what it did and why.
+    /// On a leader with a [`Seed`](crate::Seed): the leader has changed the members, or has tried to. The
+    /// [`Decision`] says what it did and why.
     #[doc(alias = "autopilot")]
     Decided(Box<Decision>),
-    /// Stored data is corrupt. The node keeps serving from its intact data while it [repairs](crate::manual::repair) the damage.
+    /// Stored data is corrupt. The node keeps serving from its intact data while it
+    /// [repairs](crate::manual::repair) the damage.
     #[non_exhaustive]
     Damaged {
         /// The file, and what is wrong with it.
@@ -165,8 +172,9 @@ pub enum Event {
     LogSetAside,
     /// A leader's snapshot has replaced this node's quarantined state.
     Rebuilt,
-    /// Stored fields that held data were dropped, because the state machine's types lack them. Emitted when a field is first
-    /// dropped, and with each backup. `Node::dropped_fields` also lists the fields that were dropped while the node started.
+    /// Stored fields that held data were dropped, because the state machine's types lack them. Emitted when a
+    /// field is first dropped, and with each backup. `Node::dropped_fields` also lists the fields that were
+    /// dropped while the node started.
     #[doc(alias("data loss", "unknown fields"))]
     #[non_exhaustive]
     FieldsDropped {
@@ -176,12 +184,14 @@ pub enum Event {
         index: Index,
         /// For a snapshot: the name of a backup of it in the log's directory.
         backup: Option<String>,
-        /// Whether a higher application version has added the fields to its state, and is not committed. That happens beside a canary and after
-        /// its rollback. The fields are not in use then, so `quorate-admin health` omits them.
+        /// Whether a higher application version has added the fields to its state, and is not committed. That
+        /// happens beside a canary and after its rollback. The fields are not in use then, so
+        /// `quorate-admin health` omits them.
         are_unused: bool,
     },
-    /// A command of this node goes to the log without some fields, because members with an older application version lack them.
-    /// Give a command that needs such a field a [`required_version`](crate::StateMachine::required_version).
+    /// A command of this node goes to the log without some fields, because members with an older application
+    /// version lack them. Give a command that needs such a field a
+    /// [`required_version`](crate::StateMachine::required_version).
     ///
     /// Emitted once for each field, and not while the new fields have their defaults.
     #[doc(alias("canary", "unknown fields"))]
@@ -192,8 +202,8 @@ pub enum Event {
         /// The members with the oldest version.
         members: Vec<NodeId>,
     },
-    /// A trial run of this program's migration has failed, so the node does not declare its application version. The node
-    /// keeps running, but is unhealthy.
+    /// A trial run of this program's migration has failed, so the node does not declare its application
+    /// version. The node keeps running, but is unhealthy.
     #[non_exhaustive]
     MigrationFailed {
         /// This program's version.

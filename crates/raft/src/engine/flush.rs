@@ -7,7 +7,8 @@ use super::sleep::Wake;
 use super::{Committed, Engine, Output, handshake, member_list};
 
 impl Engine {
-    /// Turns the inputs since the last flush into outputs: one write and one broadcast, however many there were.
+    /// Turns the inputs since the last flush into outputs: one write and one broadcast, however many there
+    /// were.
     #[inline(never)]
     pub(super) fn flush(&mut self) {
         // The node must stop before it acknowledges a newer version, which could give it a vote.
@@ -82,14 +83,16 @@ impl Engine {
         self.consensus.transfer.advance(&mut self.state);
     }
 
-    /// On a leader: takes the most urgent step that changes the configuration. Returns whether it has appended one.
+    /// On a leader: takes the most urgent step that changes the configuration. Returns whether it has
+    /// appended one.
     fn reconfigure(&mut self) -> bool {
         let Self { state, consensus, parts } = self;
         let current = state.configuration();
         if current.is_format_1() {
             return format_1::upgrade_if_ready(state);
         }
-        // A leader that is losing its vote leaves the rest of the change to its successor (Ongaro's thesis, section 4.2.2).
+        // A leader that is losing its vote leaves the rest of the change to its successor (Ongaro's thesis,
+        // section 4.2.2).
         if !current.binds(&current.voters, state.node(), state.store()) {
             if let Some(successor) = successor(state) {
                 consensus.transfer.begin(state, successor);
@@ -195,7 +198,8 @@ impl Engine {
         }
     }
 
-    /// Hands the committed entries to the state machine, and then the digests, reads and snapshots that wait for them.
+    /// Hands the committed entries to the state machine, and then the digests, reads and snapshots that wait
+    /// for them.
     fn flush_state_machine(&mut self) {
         while self.consensus.applying.dispatched() < self.state.log.commit() {
             let limit = self.parts.verification.target();

@@ -183,7 +183,8 @@ impl Handshake {
         if replaced && took_over && (hello.has_leader || state.leader().is_none()) {
             return state.fence(Misconfiguration::Fenced);
         }
-        // After a restore the old nodes are added while they still hold their logs, and are then fenced and emptied.
+        // After a restore the old nodes are added while they still hold their logs, and are then fenced and
+        // emptied.
         let is_replacing = header.instance.is_some_and(|theirs| current.predecessors.contains(&theirs));
         if !replaced && !is_replacing && header.log == LogState::Durable {
             admin.refuse_to_add(state, peer);
@@ -211,7 +212,8 @@ impl Handshake {
         }
     }
 
-    /// Fences the winner of an election, before it accepts a write, if a restored cluster has replaced its own.
+    /// Fences the winner of an election, before it accepts a write, if a restored cluster has replaced its
+    /// own.
     pub(super) fn check_takeover(&self, state: &mut State) {
         self.takeover.election_won(state);
     }
@@ -221,7 +223,8 @@ impl Handshake {
         if let Some(leadership) = state.leadership() {
             // The proposal follows the configuration in the log, so it cannot be committed without it.
             let is_starting = versions.is_replaying() || versions.is_trial_pending();
-            // A trial can end while an earlier configuration is not committed, and the next must wait for that.
+            // A trial can end while an earlier configuration is not committed, and the next must wait for
+            // that.
             let may_rise = (is_starting && versions.is_ahead_of_cluster(state))
                 || versions.raised_configuration(state).is_some();
             return (state.configuration().revision, leadership.has_committed_in_term(state) && !may_rise);
@@ -273,7 +276,8 @@ pub(super) fn greet_new_member(state: &mut State, versions: &Versions, clocks: &
     greet(state, versions, clocks, to, true);
 }
 
-/// On a leader that has appended a configuration: greets the peers that it has never heard from. They need its address to answer.
+/// On a leader that has appended a configuration: greets the peers that it has never heard from. They need
+/// its address to answer.
 pub(super) fn greet_new_members(state: &mut State, versions: &Versions, clocks: &Clocks) {
     for node in state.peers() {
         let peer = state.leadership().and_then(|leadership| leadership.peer(node));

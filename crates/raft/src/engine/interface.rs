@@ -35,19 +35,21 @@ pub enum EngineInput {
         /// What to do.
         request: AdminRequest,
     },
-    /// The wall clock, for the leader's stamps. Report it at the start, and now and then to follow its corrections.
+    /// The wall clock, for the leader's stamps. Report it at the start, and now and then to follow its
+    /// corrections.
     WallClock(SystemTime),
     /// A result from [`Snapshots`](super::Snapshots) or from the [`Applier`](super::Applier).
     Snapshot(SnapshotDone),
-    /// A peer's process has gone silent or is back. Optional: it lets a sleeping group replace its leader before the
-    /// next call, and lets a group sleep while that peer lags.
+    /// A peer's process has gone silent or is back. Optional: it lets a sleeping group replace its leader
+    /// before the next call, and lets a group sleep while that peer lags.
     Liveness {
         /// The peer.
         node: NodeId,
         /// Whether it is heard from.
         is_up: bool,
     },
-    /// Two running processes use this node ID. Optional; repeat it each `election_timeout_min` while that lasts.
+    /// Two running processes use this node ID. Optional; repeat it each `election_timeout_min` while that
+    /// lasts.
     DuplicateNode(NodeId),
     /// A read at any level, answered like [`Input::Read`].
     Read {
@@ -56,14 +58,16 @@ pub enum EngineInput {
         /// How recent the state must be.
         level: ReadLevel,
     },
-    /// Another node answered at a peer's address. Optional: it lets a returning cluster find a restored successor there.
+    /// Another node answered at a peer's address. Optional: it lets a returning cluster find a restored
+    /// successor there.
     Stranger {
         /// The peer.
         dialled: NodeId,
         /// The node that answered.
         found: NodeId,
     },
-    /// A proposal that depends on the cluster's format or application version, answered like [`Input::Propose`].
+    /// A proposal that depends on the cluster's format or application version, answered like
+    /// [`Input::Propose`].
     Propose {
         /// Chosen by the driver, and unique within the process incarnation.
         id: ProposalId,
@@ -97,17 +101,18 @@ pub enum AdminRequest {
     TransferLeadership(NodeId),
     /// If this node leads, hand over to the most up-to-date voter. Answered within `election_timeout_max`.
     StepDown,
-    /// Take a snapshot of all that this node knows to be committed, and discard those entries. Answered once both are
-    /// durable.
+    /// Take a snapshot of all that this node knows to be committed, and discard those entries. Answered once
+    /// both are durable.
     Snapshot,
-    /// Ask the other voters whether they could do without this node. If so, their own checks count it as stopped for this
-    /// long. Answered within twice `election_timeout_max`.
+    /// Ask the other voters whether they could do without this node. If so, their own checks count it as
+    /// stopped for this long. Answered within twice `election_timeout_max`.
     ReserveStop(Duration),
     /// Commit this application version, if all members have declared it. See
     /// [`manual_version_commit`](crate::Config::manual_version_commit).
     CommitVersion(u32),
     /// On the leader: rebuild each reachable replica whose state differs from this node's. Answered within
-    /// `change_timeout` or a minute, whichever is longer. Under a custom driver, a replica writes no backup first.
+    /// `change_timeout` or a minute, whichever is longer. Under a custom driver, a replica writes no backup
+    /// first.
     KeepReplica,
 }
 
@@ -144,8 +149,8 @@ pub enum EngineOutput {
     Snapshot(SnapshotTask),
     /// Call [`Applier::sync`](super::Applier::sync), after the preceding applies.
     SyncStateMachine,
-    /// Call [`Applier::digest`](super::Applier::digest), after the preceding applies. Ignoring it turns divergence
-    /// checks off.
+    /// Call [`Applier::digest`](super::Applier::digest), after the preceding applies. Ignoring it turns
+    /// divergence checks off.
     Digest,
 }
 

@@ -1,4 +1,5 @@
-//! The member list that operators see: each member's lag and version, and how many more failures the cluster can survive.
+//! The member list that operators see: each member's lag and version, and how many more failures the cluster
+//! can survive.
 
 mod duplicates;
 
@@ -41,7 +42,8 @@ struct Lag {
 impl MemberList {
     pub(super) fn members(&self, state: &State, versions: &Versions, stop_checks: &StopChecks) -> Members {
         let mut report = report(state, versions, stop_checks);
-        // The commit index is unknown after a restart, so a node without a leader shows its newest configuration.
+        // The commit index is unknown after a restart, so a node without a leader shows its newest
+        // configuration.
         if state.leader().is_none() {
             report.configuration = state.configuration().clone();
         }
@@ -73,7 +75,8 @@ impl MemberList {
         self.fault_tolerance = Some(state.configuration().surplus(working_store));
     }
 
-    /// Whether a peer has long made no durable progress. A peer whose disk has stalled still answers heartbeats.
+    /// Whether a peer has long made no durable progress. A peer whose disk has stalled still answers
+    /// heartbeats.
     pub(super) fn is_stalled(&self, state: &State, node: NodeId) -> bool {
         let Some(lag) = self.lagging.get(&node) else { return false };
         let Some(peer) = state.leadership().and_then(|leadership| leadership.peer(node)) else {
@@ -145,7 +148,8 @@ impl MemberList {
     }
 }
 
-/// On a leader: appends the configuration that an operator's call asks for, if all members can run its application version.
+/// On a leader: appends the configuration that an operator's call asks for, if all members can run its
+/// application version.
 pub(super) fn change_requested(
     state: &mut State,
     transfer: &LeaderTransfer,

@@ -1,4 +1,5 @@
-//! The operational parts of the engine, and their answers to the questions of [`consensus`](super::consensus).
+//! The operational parts of the engine, and their answers to the questions of
+//! [`consensus`](super::consensus).
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,8 @@ use crate::types::envelope::{Control, Header, StopCheck};
 use crate::types::membership::{Members, Revision};
 use crate::types::message::Payload;
 
-/// What a node does beyond the Raft algorithm. Each part owns its state, and its functions name the other parts that they need.
+/// What a node does beyond the Raft algorithm. Each part owns its state, and its functions name the other
+/// parts that they need.
 #[derive(Clone, Debug)]
 pub(super) struct Parts {
     /// Follows each proposal to its outcome, and forwards it to the leader.
@@ -85,9 +87,11 @@ impl Parts {
         }
     }
 
-    /// For an engine that has started again without its log: takes over what describes the process, and not the log.
+    /// For an engine that has started again without its log: takes over what describes the process, and not
+    /// the log.
     ///
-    /// That includes all that [`Engine::attach`](super::Engine::attach) and the driver have set, because neither sets it again.
+    /// That includes all that [`Engine::attach`](super::Engine::attach) and the driver have set, because
+    /// neither sets it again.
     pub(super) fn inherit(&mut self, old: Self) {
         // The pattern has no `..`, so that a new part does not compile until it is listed here.
         let Self {

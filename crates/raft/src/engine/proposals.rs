@@ -1,7 +1,8 @@
 //! This node's proposals, from the call to the outcome.
 //!
-//! A leader appends a proposal. A follower forwards it to the leader, which replies with its index. If the entry
-//! that is applied at that index has the leader's term, the command is committed. Otherwise it never will be.
+//! A leader appends a proposal. A follower forwards it to the leader, which replies with its index. If the
+//! entry that is applied at that index has the leader's term, the command is committed. Otherwise it never
+//! will be.
 //!
 //! Under load, a proposal is first held until the [`window`] has room. An urgent proposal is never held.
 
@@ -135,7 +136,8 @@ impl Proposals {
         self.oldest_forwarded().is_some_and(|call| call.has_waited(state, state.config.election_timeout_max))
     }
 
-    /// Whether proposals have only timed out of late, and the next one is slow too. The cause may have changed meanwhile.
+    /// Whether proposals have only timed out of late, and the next one is slow too. The cause may have
+    /// changed meanwhile.
     #[inline]
     pub(super) fn keep_timing_out(&self, state: &State) -> bool {
         let held = || self.held.front().map(|held| &held.call);
@@ -254,7 +256,8 @@ impl Proposals {
         !self.held.is_empty()
     }
 
-    /// Fills the window, and ends a pause that is over. Returns whether there is anything to hand to the leader or to refuse.
+    /// Fills the window, and ends a pause that is over. Returns whether there is anything to hand to the
+    /// leader or to refuse.
     pub(super) fn poll(&mut self, state: &State, applied: Index) -> bool {
         self.window.release(state, applied);
         while self.has_held() && self.window.has_room(state) {
@@ -275,8 +278,8 @@ impl Proposals {
         }
     }
 
-    /// Gives each waiting proposal the encoding that the cluster accepts, or fails it. Returns false if that needs a
-    /// more recent revision than the known one.
+    /// Gives each waiting proposal the encoding that the cluster accepts, or fails it. Returns false if that
+    /// needs a more recent revision than the known one.
     pub(super) fn encode(
         &mut self,
         state: &mut State,
@@ -337,8 +340,8 @@ impl Proposals {
         }
     }
 
-    /// Asks the oldest members to transcode the waiting proposals, if this program is newer. Returns false while it is unknown whether
-    /// there are such members.
+    /// Asks the oldest members to transcode the waiting proposals, if this program is newer. Returns false
+    /// while it is unknown whether there are such members.
     pub(super) fn request_transcoding(&mut self, state: &mut State, vocabularies: &mut Vocabularies) -> bool {
         let Some(version) = vocabularies.uncommitted_version(state) else {
             self.requests.reset();
@@ -389,7 +392,8 @@ impl Proposals {
         }
     }
 
-    /// Queues the commands of a forward again that the leader wants transcoded by one of the `oldest` members.
+    /// Queues the commands of a forward again that the leader wants transcoded by one of the `oldest`
+    /// members.
     pub(super) fn returned(&mut self, state: &State, sequence: u64, oldest: Vec<NodeId>, commands: &[Bytes]) {
         self.requests.set_oldest(oldest);
         self.take_back(state, sequence, commands, Stage::Proposed);
@@ -419,8 +423,8 @@ impl Proposals {
         self.paused.get_or_insert(state.now + state.config.heartbeat_interval / 4);
     }
 
-    /// On a leader that is not transferring its leadership: lets the waiting proposals into the log, even if a transfer begins while
-    /// they are transcoded.
+    /// On a leader that is not transferring its leadership: lets the waiting proposals into the log, even if
+    /// a transfer begins while they are transcoded.
     #[inline]
     pub(super) fn accept_waiting(&mut self) {
         self.accepted = self.proposed;
@@ -432,7 +436,8 @@ impl Proposals {
         self.waiting.front().is_some_and(|next| next.call.number <= self.accepted)
     }
 
-    /// Appends the accepted proposals as the leader. It fails what a member cannot decode, and what would leave too much uncommitted.
+    /// Appends the accepted proposals as the leader. It fails what a member cannot decode, and what would
+    /// leave too much uncommitted.
     pub(super) fn append_waiting(
         &mut self,
         state: &mut State,
@@ -474,8 +479,8 @@ impl Proposals {
         Some(next)
     }
 
-    /// Sends the waiting proposals to the leader, in batches. A command is sent again only if it was returned or never left, so it is
-    /// appended at most once.
+    /// Sends the waiting proposals to the leader, in batches. A command is sent again only if it was returned
+    /// or never left, so it is appended at most once.
     pub(super) fn forward_waiting(&mut self, state: &mut State, leader: NodeId) {
         // A proposal that has spent half its time behind a full window would likely time out as unknown.
         let late = state.now + state.config.proposal_timeout / 2;
@@ -514,8 +519,8 @@ impl Proposals {
 
     /// On a leader: appends another node's commands, at most once.
     ///
-    /// Each process numbers its forwards. A duplicate or reordered one gets no reply, because a refusal would be
-    /// false if the first copy was appended.
+    /// Each process numbers its forwards. A duplicate or reordered one gets no reply, because a refusal would
+    /// be false if the first copy was appended.
     pub(super) fn forward_received(
         &mut self,
         state: &mut State,
@@ -571,7 +576,8 @@ impl Proposals {
         }
     }
 
-    /// Fails the commands that the leader has left out of a forward. The others then have consecutive indexes.
+    /// Fails the commands that the leader has left out of a forward. The others then have consecutive
+    /// indexes.
     pub(super) fn fail_unfit(&mut self, state: &mut State, sequence: u64, mut unfit: BTreeMap<u32, Unfit>) {
         let Some(mut forwarded) = self.forwarded.remove(&sequence) else { return };
         for (call, position) in std::mem::take(&mut forwarded.calls).into_iter().zip(0..) {
@@ -647,7 +653,8 @@ impl Proposals {
         }
     }
 
-    /// Marks this node's proposals in a batch that is about to be applied, and fails those that were overwritten.
+    /// Marks this node's proposals in a batch that is about to be applied, and fails those that were
+    /// overwritten.
     pub(super) fn resolve(&mut self, state: &mut State, entries: &mut [Committed]) {
         let mut cost = 0;
         for entry in entries.iter_mut() {

@@ -1,7 +1,8 @@
-//! Whether this node can answer calls: it may have been removed, be far behind the leader, or wait for a stalled disk.
+//! Whether this node can answer calls: it may have been removed, be far behind the leader, or wait for a
+//! stalled disk.
 //!
-//! A forwarded proposal ends with an unknown outcome if this node does not apply it in time. So a follower holds its
-//! proposals while it catches up, and refuses them if that will take too long.
+//! A forwarded proposal ends with an unknown outcome if this node does not apply it in time. So a follower
+//! holds its proposals while it catches up, and refuses them if that will take too long.
 
 use std::time::Duration;
 
@@ -39,8 +40,8 @@ pub(super) struct Readiness {
     commit: Stall,
 }
 
-/// How far a node has come since its start, or since a snapshot began to replace its state. Until it has applied what its
-/// leader had committed at that time, its state may be empty or ancient.
+/// How far a node has come since its start, or since a snapshot began to replace its state. Until it has
+/// applied what its leader had committed at that time, its state may be empty or ancient.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Load {
     /// The snapshot is being restored, or the leader has not reported its commit index.
@@ -78,7 +79,8 @@ struct Gap {
 }
 
 impl Readiness {
-    /// Forgets what was known about the previous leader. This node's own disk and state machine are as they were.
+    /// Forgets what was known about the previous leader. This node's own disk and state machine are as they
+    /// were.
     pub(super) fn leader_changed(&mut self, leader: Option<NodeId>) {
         if leader.is_some() {
             let Self { is_monitored, unapplied, load, disk, .. } = *self;
@@ -91,7 +93,8 @@ impl Readiness {
         self.leader_commit = self.leader_commit.max(Some(index));
     }
 
-    /// A leader greets the peers that it does not hear. It has other reasons too, for which a group must not stay awake.
+    /// A leader greets the peers that it does not hear. It has other reasons too, for which a group must not
+    /// stay awake.
     pub(super) fn greeted(&mut self, state: &State, from: NodeId, has_calls: bool) {
         if state.leader() == Some(from) && (has_calls || state.config.sleep_after.is_none()) {
             self.doubt_link(state);
@@ -138,7 +141,8 @@ impl Readiness {
         Some(reported.max(state.log.commit()))
     }
 
-    /// Tracks the gap to the leader. While calls wait, asks for a report if the gap or this node's membership is unknown.
+    /// Tracks the gap to the leader. While calls wait, asks for a report if the gap or this node's membership
+    /// is unknown.
     #[inline]
     pub(super) fn update(&mut self, state: &mut State, has_calls: bool) {
         let Some(leader) = state.leader().filter(|leader| state.managed && *leader != state.node()) else {

@@ -6,8 +6,9 @@
 //! | the state | [`quarantine`], then a leader's snapshot |
 //! | the log | a leader's [`confirmation`], then an empty store |
 //!
-//! Between the failure of its log and its replacement, the engine is *suspended*: it is empty, writes nothing, and takes no
-//! part in Raft. It still exchanges hellos, by which the nodes find each other and notice a lost majority.
+//! Between the failure of its log and its replacement, the engine is *suspended*: it is empty, writes
+//! nothing, and takes no part in Raft. It still exchanges hellos, by which the nodes find each other and
+//! notice a lost majority.
 
 mod confirmation;
 mod quarantine;
@@ -122,7 +123,8 @@ impl Repairs {
         !self.is_quarantined() || self.work().quarantine.may_campaign(state)
     }
 
-    /// Whether the engine handles a message. A suspended one handles few, but notes each sender as a node to ask.
+    /// Whether the engine handles a message. A suspended one handles few, but notes each sender as a node to
+    /// ask.
     #[inline]
     pub(super) fn admits(&mut self, state: &State, from: NodeId, envelope: &Envelope) -> bool {
         self.suspension().is_none_or(|suspension| suspension.admit(state, from, envelope))
@@ -133,7 +135,8 @@ impl Repairs {
         self.work.as_mut()?.suspension.as_mut()
     }
 
-    /// A leader's snapshot is installed. If a restart would restore it too, the quarantine need not survive one.
+    /// A leader's snapshot is installed. If a restart would restore it too, the quarantine need not survive
+    /// one.
     pub(super) fn state_replaced(&mut self, state: &mut State, index: Index) {
         let Some(work) = &mut self.work else { return };
         if work.quarantine.rebuild_from.take().is_some_and(|floor| index >= floor && index > work.database) {
@@ -238,7 +241,8 @@ impl Engine {
         }
     }
 
-    /// A leader that can commit nothing cannot get a newer index for its snapshot. A new term makes the downloads start again.
+    /// A leader that can commit nothing cannot get a newer index for its snapshot. A new term makes the
+    /// downloads start again.
     pub(super) fn finish_rewrite(&mut self) {
         let Self { state, consensus, parts } = self;
         let Some(work) = parts.repairs.work.as_mut().filter(|work| work.is_rewriting_snapshot) else {
@@ -274,7 +278,8 @@ impl Engine {
         self.state.event(Event::Quarantined { cause });
     }
 
-    /// Continues as a new process would, with the same state machine in quarantine. Pending outputs are dropped.
+    /// Continues as a new process would, with the same state machine in quarantine. Pending outputs are
+    /// dropped.
     fn restart(&mut self, recovered: Recovered) {
         debug_assert!(self.parts.repairs.is_quarantined(), "a state is out of use while its log is replaced");
         let state = &mut self.state;
@@ -346,7 +351,8 @@ impl Engine {
         }
     }
 
-    /// On a leader: appends a blank entry if the log ends before `index`, because a snapshot that covers it is needed.
+    /// On a leader: appends a blank entry if the log ends before `index`, because a snapshot that covers it
+    /// is needed.
     fn extend_log(&mut self, index: Index) {
         if self.state.is_leader() && self.state.log.last() < index && !self.consensus.transfer.is_active() {
             self.state.append_payload(EntryPayload::Blank);

@@ -34,7 +34,8 @@ pub(crate) enum Formation {
     Wait,
     /// A cluster exists. The node remembers this across restarts.
     Never,
-    /// For a node with a log: these processes behind the seed have another cluster's. A restored cluster fences them.
+    /// For a node with a log: these processes behind the seed have another cluster's. A restored cluster
+    /// fences them.
     Beside(BTreeSet<NodeId>),
 }
 

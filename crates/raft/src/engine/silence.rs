@@ -1,4 +1,5 @@
-//! What a node without a leader knows about the cause. Such a node greets all members once in each election timeout.
+//! What a node without a leader knows about the cause. Such a node greets all members once in each election
+//! timeout.
 
 use quorate_core::NodeId;
 

@@ -1,8 +1,8 @@
 //! Idle groups stop their timers (quiescence).
 //!
-//! The leader marks its last heartbeat, and a follower that holds the whole log stops its election timer. Any call
-//! or message wakes a node. So does a change in a peer's liveness, which the links watch once for all groups. Sleep
-//! only delays timeouts, so it cannot affect safety.
+//! The leader marks its last heartbeat, and a follower that holds the whole log stops its election timer. Any
+//! call or message wakes a node. So does a change in a peer's liveness, which the links watch once for all
+//! groups. Sleep only delays timeouts, so it cannot affect safety.
 
 use quorate_core::{NodeId, Time};
 
@@ -61,9 +61,11 @@ impl Sleep {
             || state.leadership().is_some_and(|leadership| leadership.peer(node).is_some())
     }
 
-    /// Sleeps if the group is idle and its peers are current. One that is down may lag: its return wakes the group.
+    /// Sleeps if the group is idle and its peers are current. One that is down may lag: its return wakes the
+    /// group.
     pub(super) fn try_as_leader(&mut self, state: &State, leadership: &Leadership) -> bool {
-        // A peer's stop is the last activity, and leaves the peer reachable for a while. Only a later reply shows that it runs.
+        // A peer's stop is the last activity, and leaves the peer reachable for a while. Only a later reply
+        // shows that it runs.
         let has_replied = |peer: &Progress| peer.heard >= Some(self.active + state.config.heartbeat_interval);
         let is_done = |(node, peer): (&NodeId, &Progress)| {
             let is_current = peer.matched == state.log.commit()
@@ -104,7 +106,8 @@ impl Sleep {
 }
 
 impl Engine {
-    /// Notes activity. A sleeping node restarts its timers, as if the peers that are up had just been heard from.
+    /// Notes activity. A sleeping node restarts its timers, as if the peers that are up had just been heard
+    /// from.
     #[inline]
     pub(super) fn wake(&mut self, wake: Wake) {
         let Self { state, consensus, parts } = self;

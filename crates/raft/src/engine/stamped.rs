@@ -1,8 +1,8 @@
 //! Stamped entries: commands with the leader's time, and session requests. They exist in format 2 only.
 //!
 //! One is stored as a command that starts with a magic prefix, the leader's wall clock and monotonic clock in
-//! nanoseconds (u64 each), and a kind (u8). A user's command that starts with the prefix is always stamped, so the
-//! two cannot be confused.
+//! nanoseconds (u64 each), and a kind (u8). A user's command that starts with the prefix is always stamped,
+//! so the two cannot be confused.
 
 use std::time::Duration;
 
@@ -44,14 +44,14 @@ pub enum Proposal {
     },
     /// Closes a session.
     CloseSession(SessionId),
-    /// Sets the replicated wall clock to the leader's, even if that is earlier. It needs format 2.1, so propose it as an
-    /// [`EncodedCommand`](super::EncodedCommand).
+    /// Sets the replicated wall clock to the leader's, even if that is earlier. It needs format 2.1, so
+    /// propose it as an [`EncodedCommand`](super::EncodedCommand).
     ResetTime,
 }
 
 impl Proposal {
-    /// The bytes for [`Input::Propose`](crate::Input::Propose). A plain command is unchanged; the others grow by
-    /// up to 57 bytes.
+    /// The bytes for [`Input::Propose`](crate::Input::Propose). A plain command is unchanged; the others grow
+    /// by up to 57 bytes.
     pub fn encode(self) -> Bytes {
         let (kind, session, numbers, command): (u8, _, &[u64], _) = match self {
             Self::Command(command) if !is_stamped(&command) => return command,
@@ -171,7 +171,8 @@ pub(super) fn unstamp(command: Bytes) -> Option<Bytes> {
     }
 }
 
-/// What replaces a command that must not be applied. One of a session closes that session, so that a retry fails.
+/// What replaces a command that must not be applied. One of a session closes that session, so that a retry
+/// fails.
 #[cfg(feature = "driver")]
 pub(crate) fn without_command(
     payload: &crate::types::entry::EntryPayload,

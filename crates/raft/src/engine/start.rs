@@ -82,13 +82,14 @@ impl Engine {
 
     /// Turns on streamed snapshots and on-disk state machines. Call it before any other method.
     ///
-    /// The engine resumes after the state machine's checkpoint. The driver must then carry out the state machine's
-    /// outputs with `applier`, and [`EngineOutput::Snapshot`](super::EngineOutput::Snapshot) with the returned value.
+    /// The engine resumes after the state machine's checkpoint. The driver must then carry out the state
+    /// machine's outputs with `applier`, and [`EngineOutput::Snapshot`](super::EngineOutput::Snapshot) with
+    /// the returned value.
     ///
     /// # Errors
     ///
-    /// [`Misconfiguration`] if the checkpoint is ahead of the log or from another cluster, or if the state machine's
-    /// application version is older than the log's.
+    /// [`Misconfiguration`] if the checkpoint is ahead of the log or from another cluster, or if the state
+    /// machine's application version is older than the log's.
     pub fn attach<S: StateMachine>(
         &mut self,
         applier: &mut Applier<S>,
@@ -142,7 +143,8 @@ impl Engine {
             return Err(Misconfiguration::RestoreOverStateMachine);
         }
         if applier.is_on_disk() && !has_data && snapshot == 0 && state.log.last() > 0 {
-            // A new database replays the whole log. An empty log stays in quarantine, which binds it to its cluster.
+            // A new database replays the whole log. An empty log stays in quarantine, which binds it to its
+            // cluster.
             record_quarantine(state, false);
         }
         let is_behind = applied.index < snapshot;

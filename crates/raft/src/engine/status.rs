@@ -35,11 +35,11 @@ pub struct Status {
     pub format_version: u8,
     /// The revision of format 2 that the node knows to be committed: 1 for format 2.1, otherwise 0.
     pub format_revision: u8,
-    /// The [application version](crate::StateMachine::application_version) that the node knows to be committed. All
-    /// members have at least this one.
+    /// The [application version](crate::StateMachine::application_version) that the node knows to be
+    /// committed. All members have at least this one.
     pub application_version: u32,
-    /// Whether the node may hold serde values in bincode, in its log, snapshot or sessions. Their types must not change
-    /// until this is false on all members.
+    /// Whether the node may hold serde values in bincode, in its log, snapshot or sessions. Their types must
+    /// not change until this is false on all members.
     pub has_bincode_data: bool,
     /// Whether the trial of this program's migration has failed, so that the cluster stays at its version.
     pub has_failed_migration: bool,
@@ -47,10 +47,12 @@ pub struct Status {
     pub availability: Availability,
     /// Whether its log is known to be corrupt, so that it would not open again.
     pub has_damaged_log: bool,
-    /// Whether the replicas' states are known to differ, and no majority has the same one. The replicas stay healthy and answer
-    /// calls, but their answers may differ. See [disputes](crate::manual::repair#disputes).
+    /// Whether the replicas' states are known to differ, and no majority has the same one. The replicas stay
+    /// healthy and answer calls, but their answers may differ. See
+    /// [disputes](crate::manual::repair#disputes).
     pub is_disputed: bool,
-    /// On a leader: how many more voters can fail. One that is silent, behind, stalled or damaged counts as failed.
+    /// On a leader: how many more voters can fail. One that is silent, behind, stalled or damaged counts as
+    /// failed.
     pub fault_tolerance: Option<usize>,
     /// What the node waits for, if it is [`Availability::CatchingUp`].
     pub(crate) awaited: Option<Awaited>,
@@ -80,19 +82,23 @@ pub enum Availability {
     Ready,
     /// The node knows no leader: an election is in progress, or no majority is reachable.
     NoLeader,
-    /// The node is loading its data after a start or from a snapshot, tries its migration or waits for its state to be compared, is far
-    /// behind the leader, has not applied a committed entry within `proposal_timeout`, or is a voter on a new disk that has yet to get its vote back.
-    /// Under a custom driver, a restarted follower learns its lag only from its first append or call.
+    /// The node is loading its data after a start or from a snapshot, tries its migration or waits for its
+    /// state to be compared, is far behind the leader, has not applied a committed entry within
+    /// `proposal_timeout`, or is a voter on a new disk that has yet to get its vote back. Under a custom
+    /// driver, a restarted follower learns its lag only from its first append or call.
     CatchingUp,
     /// The node was removed, or has not been added yet.
     NotMember,
-    /// The node's data is corrupt or has diverged. It answers no call until it is [rebuilt](crate::manual::repair).
+    /// The node's data is corrupt or has diverged. It answers no call until it is
+    /// [rebuilt](crate::manual::repair).
     Quarantined,
-    /// None of the node's pending writes has become durable for [`disk_stall_max`](crate::Config::disk_stall_max).
+    /// None of the node's pending writes has become durable for
+    /// [`disk_stall_max`](crate::Config::disk_stall_max).
     DiskStalled,
-    /// The node knows a leader, but none of its pending entries or proposals has been committed for `proposal_timeout`. The
-    /// disks of a majority may have stalled. Reads may still succeed.
+    /// The node knows a leader, but none of its pending entries or proposals has been committed for
+    /// `proposal_timeout`. The disks of a majority may have stalled. Reads may still succeed.
     CommitStalled,
-    /// The node hears a leader, which has not answered it for `proposal_timeout`. Their link may work in one direction only.
+    /// The node hears a leader, which has not answered it for `proposal_timeout`. Their link may work in one
+    /// direction only.
     LeaderUnreachable,
 }

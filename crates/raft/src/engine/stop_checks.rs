@@ -1,14 +1,16 @@
 //! Whether the other voters could do without this node.
 //!
-//! The node asks them anew for each check, because a leader takes an election timeout to miss a voter. Each one that is ready
-//! syncs its disk and tells all others, which pass that on. So the check sees a stalled disk in an idle cluster, and two
-//! followers that could not elect a leader because they do not reach each other.
+//! The node asks them anew for each check, because a leader takes an election timeout to miss a voter. Each
+//! one that is ready syncs its disk and tells all others, which pass that on. So the check sees a stalled
+//! disk in an idle cluster, and two followers that could not elect a leader because they do not reach each
+//! other.
 //!
-//! A node that wants a reservation says that it is unready from before it asks. Of two, at least one therefore sees the other.
-//! The leader hears it too, and makes no membership change that needs this node.
+//! A node that wants a reservation says that it is unready from before it asks. Of two, at least one
+//! therefore sees the other. The leader hears it too, and makes no membership change that needs this node.
 //!
-//! A yes assumes that the voters stay the same until the node stops. So the leader hears of each check, also a learner's, and
-//! its autopilot then postpones the changes that can wait, and leaves each voter that was ready its vote.
+//! A yes assumes that the voters stay the same until the node stops. So the leader hears of each check, also
+//! a learner's, and its autopilot then postpones the changes that can wait, and leaves each voter that was
+//! ready its vote.
 
 mod survey;
 
@@ -58,7 +60,8 @@ impl StopChecks {
         (!self.checks.is_empty()).then_some(self.next_poll)
     }
 
-    /// Keeps the reasons why the peers must not rely on this process. The checks end with the engine that this one replaces.
+    /// Keeps the reasons why the peers must not rely on this process. The checks end with the engine that
+    /// this one replaces.
     pub(super) fn inherit(&mut self, old: &Self) {
         let Self {
             checks: _,
@@ -265,7 +268,8 @@ impl Check {
     }
 }
 
-/// The answer, if it does not depend on the other voters. A learner gets no vote before it has stored the pending change.
+/// The answer, if it does not depend on the other voters. A learner gets no vote before it has stored the
+/// pending change.
 fn result_by_role(state: &State) -> Option<Result<(), String>> {
     let current = state.configuration();
     let votes = state.has_vote_in(current) || state.has_vote_in(state.log.committed_configuration());

@@ -25,7 +25,8 @@ use crate::types::state_machine::Unencodable;
 /// Writes, sends, receives and removes a node's snapshots, for a driver. Get it from
 /// [`Engine::attach`](crate::engine::Engine::attach). Clones share their state.
 ///
-/// Without [`Storage::snapshot_files`], and in format 1, a snapshot is one value in memory. The methods block.
+/// Without [`Storage::snapshot_files`], and in format 1, a snapshot is one value in memory. The methods
+/// block.
 #[derive(Clone)]
 pub struct Snapshots {
     files: Option<Arc<Files>>,
@@ -136,7 +137,8 @@ impl Snapshots {
     ///
     /// # Errors
     ///
-    /// [`ApplyError`] if the snapshot is missing or damaged, or if it was left to a database that is now gone.
+    /// [`ApplyError`] if the snapshot is missing or damaged, or if it was left to a database that is now
+    /// gone.
     pub fn open(&self, meta: SnapshotMeta, storage: &mut dyn Storage) -> Result<SnapshotReader, ApplyError> {
         let (meta, parts, buffer) = match self.manifest(meta.last)? {
             Some((files, manifest)) => (meta, Some(Parts::new(files, manifest)), Bytes::new()),
@@ -178,7 +180,8 @@ impl Snapshots {
         }
     }
 
-    /// Makes a running [`write`](Self::write) or restore fail at its next part, so that a node can stop quickly.
+    /// Makes a running [`write`](Self::write) or restore fail at its next part, so that a node can stop
+    /// quickly.
     pub fn close(&self) {
         if let Some(files) = &self.files {
             files.closed.store(true, Ordering::Relaxed);
@@ -231,7 +234,8 @@ impl Snapshots {
     }
 }
 
-/// The snapshot that the log's storage holds in one piece. `None` if the state machine's database stands in for it.
+/// The snapshot that the log's storage holds in one piece. `None` if the state machine's database stands in
+/// for it.
 fn whole(storage: &mut dyn Storage, last: EntryId) -> Result<Option<Snapshot>, StorageError> {
     match storage.snapshot()? {
         Some(stored) if stored.meta.last.index >= last.index && !is_marker(&stored, &IN_FILES) => {
@@ -241,7 +245,8 @@ fn whole(storage: &mut dyn Storage, last: EntryId) -> Result<Option<Snapshot>, S
     }
 }
 
-/// Stores a part of a leader's snapshot. The stream is named after the download, so a restart finds the earlier parts.
+/// Stores a part of a leader's snapshot. The stream is named after the download, so a restart finds the
+/// earlier parts.
 fn store(files: &Files, download: Download, offset: u64, data: &[u8]) -> Result<EngineInput, StorageError> {
     let mut hash = Fingerprint::default();
     (download.term, download.last, download.total).hash(&mut hash);
@@ -284,14 +289,15 @@ fn sweep(files: &Files, floor: Index) -> Result<Option<EngineInput>, StorageErro
     state.download.take_if(|(last, _)| last.index <= floor);
     let used = state.in_use.iter().chain(state.download.iter().map(|(_, manifest)| &manifest.stream));
     state.garbage = streams::garbage(files.store.as_ref(), names, floor, used.cloned().collect())?;
-    // A restart forgets the count. Unless removal is behind, only an old and an interrupted snapshot are left.
+    // A restart forgets the count. Unless removal is behind, only an old and an interrupted snapshot are
+    // left.
     let extra = streams::count_streams(&state.garbage).saturating_sub(2);
     state.sweeps_behind = state.sweeps_behind.max(extra.try_into().unwrap_or(u32::MAX));
     Ok((!was_removing && !state.garbage.is_empty()).then(|| done(Completion::Garbage)))
 }
 
-/// Each removal costs a sync, so the log's writes get a turn between them. If snapshots are written faster than
-/// that, each turn removes more.
+/// Each removal costs a sync, so the log's writes get a turn between them. If snapshots are written faster
+/// than that, each turn removes more.
 fn remove(files: &Files) -> Result<Option<EngineInput>, StorageError> {
     let count = 2usize.saturating_pow(files.lock().sweeps_behind);
     for _ in 0..count {

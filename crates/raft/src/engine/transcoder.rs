@@ -1,11 +1,15 @@
-//! While members run different application versions, the log gets each command as the oldest program reads it.
+//! While members run different application versions, the log gets each command as the oldest program reads
+//! it.
 //!
-//! 1. The leader knows which members it reaches, so it names the oldest ones. It returns a newer node's forward with their IDs.
-//! 2. That node, or the leader for its own commands, asks them to transcode the commands: to decode them and encode them again.
+//! 1. The leader knows which members it reaches, so it names the oldest ones. It returns a newer node's
+//!    forward with their IDs.
+//! 2. That node, or the leader for its own commands, asks them to transcode the commands: to decode them and
+//!    encode them again.
 //! 3. The node checks that its own program reads the result, and forwards or appends that result.
 //!
-//! A command stays with its proposer until step 3, so a failure before that step leaves it not done. This file has the steps that
-//! run the application's serde code. `Vocabularies::oldest` is step 1, and `proposals::transcoding` sends the requests.
+//! A command stays with its proposer until step 3, so a failure before that step leaves it not done. This
+//! file has the steps that run the application's serde code. `Vocabularies::oldest` is step 1, and
+//! `proposals::transcoding` sends the requests.
 
 use bytes::Bytes;
 use quorate_core::Schema;
@@ -29,7 +33,8 @@ pub(crate) struct Transcoder {
 }
 
 impl Transcoder {
-    /// Transcodes as many of a newer program's proposals as fit in one message. An error is the reason for a refusal.
+    /// Transcodes as many of a newer program's proposals as fit in one message. An error is the reason for a
+    /// refusal.
     pub(super) fn transcode_all(
         &self,
         state: &State,
@@ -48,8 +53,8 @@ impl Transcoder {
         results
     }
 
-    /// On the proposer: checks that this program reads what an older one has made of `original`. Returns whether this program then
-    /// applies another command than it has proposed.
+    /// On the proposer: checks that this program reads what an older one has made of `original`. Returns
+    /// whether this program then applies another command than it has proposed.
     pub(super) fn check_result(&self, original: &Bytes, result: &Bytes) -> Result<bool, String> {
         let Some(command) = application_command(result) else { return Ok(false) };
         match self.read_as_logged(command) {
@@ -107,7 +112,8 @@ impl Transcoder {
         }
     }
 
-    /// The application's serde code may panic on another program's command. Its error may quote the whole command.
+    /// The application's serde code may panic on another program's command. Its error may quote the whole
+    /// command.
     fn run(&self, command: &[u8], dropped: &mut Dropped) -> Result<Bytes, String> {
         let result = caught(|| (self.transcode)(command, dropped)).and_then(|result| result);
         result.map_err(|cause| cause.chars().take(CAUSE_CHARS_MAX).collect())

@@ -1,7 +1,8 @@
 //! Finds replicas whose states differ.
 //!
-//! The leader names its last index, which no node has applied beyond. Each node computes a digest when it has applied
-//! exactly that entry, and the leader compares them. A round that a message or a node misses is only repeated.
+//! The leader names its last index, which no node has applied beyond. Each node computes a digest when it has
+//! applied exactly that entry, and the leader compares them. A round that a message or a node misses is only
+//! repeated.
 
 mod dispute;
 mod requests;
@@ -37,9 +38,11 @@ pub(super) struct Verification {
     is_paused: bool,
     /// The stores whose digests differ from this node's, with no quorum known on either side.
     dissent: BTreeMap<NodeId, StoreId>,
-    /// Only replicas of other application versions were compared with this one since its start, and they differ.
+    /// Only replicas of other application versions were compared with this one since its start, and they
+    /// differ.
     has_no_match: bool,
-    /// On a leader: when it was elected or last took a snapshot, until the replicas have been compared after that.
+    /// On a leader: when it was elected or last took a snapshot, until the replicas have been compared after
+    /// that.
     uncompared_since: Option<Time>,
     /// The index at which this node owes a digest.
     target: Option<Index>,
@@ -49,7 +52,8 @@ pub(super) struct Verification {
     startup: Startup,
     /// No quorum has had this node's digest since it started with data. It asks for a verdict in each round.
     is_unconfirmed: bool,
-    /// On a leader: the members that hold their calls, itself included, and when each last asked for a verdict.
+    /// On a leader: the members that hold their calls, itself included, and when each last asked for a
+    /// verdict.
     waiting: BTreeMap<NodeId, Time>,
     /// With quarantine: the last round, until the next begins.
     ended: Option<Box<Round>>,
@@ -94,7 +98,8 @@ impl Verification {
         Self { has_digest, has_type_layout, ..Self::default() }
     }
 
-    /// Continues with the state machine of the engine that this one replaces. That state machine is in quarantine.
+    /// Continues with the state machine of the engine that this one replaces. That state machine is in
+    /// quarantine.
     pub(super) fn inherit(&mut self, old: &Self) {
         *self = Self { is_paused: true, ..Self::new(old.has_digest, old.has_type_layout) };
     }
@@ -109,7 +114,8 @@ impl Verification {
         self.verified.remove(&node);
     }
 
-    /// On a leader: whether a round of this term has left a dispute open. One from an earlier term may be settled.
+    /// On a leader: whether a round of this term has left a dispute open. One from an earlier term may be
+    /// settled.
     pub(super) fn has_found_dispute(&self, state: &State) -> bool {
         self.judged == state.term()
             && (self.is_dispute_open(state) || (self.lacks_majority && state.is_leader()))
@@ -148,7 +154,8 @@ impl Verification {
         self.target
     }
 
-    /// On a leader: ends a round that is complete or overdue, or starts one. Returns whether a replica has diverged.
+    /// On a leader: ends a round that is complete or overdue, or starts one. Returns whether a replica has
+    /// diverged.
     pub(super) fn advance(&mut self, state: &mut State, sleep: &Sleep, repairs: &Repairs) -> bool {
         debug_assert_eq!(self.is_paused, repairs.is_quarantined(), "a quarantine pauses the comparisons");
         let Some(leadership) = state.leadership() else { return false };
@@ -213,7 +220,8 @@ impl Verification {
         }
     }
 
-    /// Acts on a round, reports the replicas that differ, and schedules the next round. Returns whether any differs.
+    /// Acts on a round, reports the replicas that differ, and schedules the next round. Returns whether any
+    /// differs.
     fn end_round(
         &mut self,
         state: &mut State,
@@ -254,7 +262,8 @@ impl Verification {
         !outliers.is_empty()
     }
 
-    /// Acts on a round that has ended. Returns whether a quorum has one state, and the other replicas are quarantined.
+    /// Acts on a round that has ended. Returns whether a quorum has one state, and the other replicas are
+    /// quarantined.
     fn conclude(
         &mut self,
         state: &mut State,
@@ -357,7 +366,8 @@ impl Verification {
         leadership.peers().iter().any(is_unverified) && state.log.committed_configuration().revision.is_some()
     }
 
-    /// Whether a leader must stay awake to check its last entries. It does not wait long for a round that is stuck.
+    /// Whether a leader must stay awake to check its last entries. It does not wait long for a round that is
+    /// stuck.
     pub(super) fn is_busy(&self, state: &State) -> bool {
         let Some(interval) = state.config.divergence_check_interval else { return false };
         if !self.has_digest {
@@ -372,7 +382,8 @@ impl Verification {
 
     /// Holds back the entries after `index`, so that the state machine can compute its digest exactly there.
     pub(super) fn digest_requested(&mut self, state: &mut State, index: Index) {
-        // Another digest would queue behind the slow one, and an empty answer would end a round that needs this node.
+        // Another digest would queue behind the slow one, and an empty answer would end a round that needs
+        // this node.
         if let Startup::Computing(..) = self.startup {
             return;
         }

@@ -1,4 +1,5 @@
-//! Format 2.1 and application versions. Members report both in their hellos, and the leader commits what all support.
+//! Format 2.1 and application versions. Members report both in their hellos, and the leader commits what all
+//! support.
 
 mod trial;
 
@@ -42,7 +43,8 @@ impl Versions {
         }
     }
 
-    /// The same program on a node that has given up its log. The new store's identity has yet to record the program.
+    /// The same program on a node that has given up its log. The new store's identity has yet to record the
+    /// program.
     pub(super) fn without_log(self) -> Self {
         Self { replaying: None, unrecorded_program: self.program, ..self }
     }
@@ -67,8 +69,8 @@ impl Versions {
         }
     }
 
-    /// The application version that this node reports. A program that cannot read or migrate the node's data must not raise the
-    /// cluster's, because that would also lock out the program that can.
+    /// The application version that this node reports. A program that cannot read or migrate the node's data
+    /// must not raise the cluster's, because that would also lock out the program that can.
     pub(super) fn declared(&self, state: &State) -> u32 {
         let own = self.application_version.unwrap_or(0);
         let is_proven = self.replaying.is_none() && self.trial == Trial::Passed;
@@ -79,7 +81,8 @@ impl Versions {
         }
     }
 
-    /// Ends the replay once the recovered log is applied. Returns whether the node now declares more than the cluster has.
+    /// Ends the replay once the recovered log is applied. Returns whether the node now declares more than the
+    /// cluster has.
     pub(super) fn finish_replay(&mut self, state: &State, applied: Index) -> bool {
         self.replaying.take_if(|end| applied >= state.log.last().min(*end)).is_some()
             && self.is_ahead_of_cluster(state)

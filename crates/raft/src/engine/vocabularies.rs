@@ -1,10 +1,12 @@
 //! Keeps a command out of the log if a member could not decode it, because that member would have to stop.
 //!
-//! Members send each other a [`Vocabulary`]: the fields and variants of their command type. While those differ, as during a rolling
-//! upgrade, the leader compares each command with them. A member of an earlier release sends none, and is not checked.
+//! Members send each other a [`Vocabulary`]: the fields and variants of their command type. While those
+//! differ, as during a rolling upgrade, the leader compares each command with them. A member of an earlier
+//! release sends none, and is not checked.
 //!
-//! Names cannot tell whether a program reads a command. So a vocabulary also has the program's version, from which the leader finds the
-//! members that [transcode](super::transcoder) a newer node's commands. The comparison covers the members that cannot be asked.
+//! Names cannot tell whether a program reads a command. So a vocabulary also has the program's version, from
+//! which the leader finds the members that [transcode](super::transcoder) a newer node's commands. The
+//! comparison covers the members that cannot be asked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -25,8 +27,8 @@ pub(crate) struct Described {
 }
 
 impl Described {
-    /// `None` if the commands have no names and are never transcoded. A process may run thousands of groups of one type, so equal
-    /// vocabularies are shared.
+    /// `None` if the commands have no names and are never transcoded. A process may run thousands of groups
+    /// of one type, so equal vocabularies are shared.
     pub(crate) fn share(vocabulary: Vocabulary) -> Option<Arc<Self>> {
         static SHARED: Mutex<Vec<Weak<Described>>> = Mutex::new(Vec::new());
 
@@ -84,7 +86,8 @@ impl Vocabularies {
         Self { own, ..Self::default() }
     }
 
-    /// The same program on a node that has given up its log. The peers send their vocabularies again after its new hellos.
+    /// The same program on a node that has given up its log. The peers send their vocabularies again after
+    /// its new hellos.
     pub(super) fn without_peers(self) -> Self {
         Self::new(self.own)
     }
@@ -147,7 +150,8 @@ impl Vocabularies {
         members.any(|(_, peer)| peer.described.vocabulary.version > own.vocabulary.version)
     }
 
-    /// On a leader: who must transcode the commands that a process has forwarded. `transcoder` has transcoded them already.
+    /// On a leader: who must transcode the commands that a process has forwarded. `transcoder` has transcoded
+    /// them already.
     pub(super) fn oldest_for_forward(
         &mut self,
         state: &mut State,
@@ -156,7 +160,8 @@ impl Vocabularies {
         transcoder: Option<Program>,
     ) -> Oldest {
         let Some(own) = &self.own else { return Oldest::None };
-        // A sender of release 0.1.4 could not take its commands back. One that is no member is refused anyway.
+        // A sender of release 0.1.4 could not take its commands back. One that is no member is refused
+        // anyway.
         if transcodes(state, from) != Some(true) || !state.is_member(from) {
             return Oldest::None;
         }
@@ -177,7 +182,8 @@ impl Vocabularies {
         self.oldest(state, version)
     }
 
-    /// On a leader: who must transcode the commands of a program with this version. Learners count, because they apply commands too.
+    /// On a leader: who must transcode the commands of a program with this version. Learners count, because
+    /// they apply commands too.
     #[cold]
     pub(super) fn oldest(&mut self, state: &mut State, version: u32) -> Oldest {
         // Without a revision the cluster has no versions, and its commands have no names.
@@ -198,7 +204,8 @@ impl Vocabularies {
         // A program that is older than the cluster's version stops before it gets to the command.
         programs.retain(|program| program.version >= revision.application);
         let lowest = programs.iter().map(|program| program.version).fold(version, u32::min);
-        // A leader that is cut off must wait too. What it appends now could be committed later, with the votes of older members.
+        // A leader that is cut off must wait too. What it appends now could be committed later, with the
+        // votes of older members.
         if lowest > revision.application && (!unknown.is_empty() || !reaches_quorum(state)) {
             unknown.retain(|node| transcodes(state, *node).is_some());
             self.refresh(state, &unknown);
@@ -309,7 +316,8 @@ fn transcodes(state: &State, node: NodeId) -> Option<bool> {
     Some(hello.format >= Hello::FORMAT_TRANSCODING)
 }
 
-/// A member that is down may come back with any program, so it holds no command back. A new leader has yet to learn who is down.
+/// A member that is down may come back with any program, so it holds no command back. A new leader has yet to
+/// learn who is down.
 fn is_in_contact(state: &State, node: NodeId) -> bool {
     let Some(leadership) = state.leadership() else { return false };
     let is_new = state.now.since(leadership.elected()) <= state.config.election_timeout_max;
@@ -322,7 +330,8 @@ fn misfit(command: &[u8], proposer: &Vocabulary, member: &Vocabulary, version: u
     if found.is_empty() {
         return None;
     }
-    // The proposer has decoded the command. So a misfit with its own vocabulary is a skipped field, or hand-written serde code.
+    // The proposer has decoded the command. So a misfit with its own vocabulary is a skipped field, or
+    // hand-written serde code.
     let own = misfits(command, &proposer.shapes);
     let is_needed = |field: &String| member.is_exact && !member.removed.contains(field);
     let is_newer = proposer.version > member.version;
@@ -331,7 +340,8 @@ fn misfit(command: &[u8], proposer: &Vocabulary, member: &Vocabulary, version: u
     // Otherwise the member has added the field.
     let has_removed =
         |field: &String| is_newer || (proposer.version == member.version && proposer.removed.contains(field));
-    // A vocabulary lists a field under each of its aliases, but a declaration or a skip names only one of them.
+    // A vocabulary lists a field under each of its aliases, but a declaration or a skip names only one of
+    // them.
     let is_optional = |field: &String| {
         let mut aliases = aliases(&member.shapes, field);
         aliases.any(|alias| !is_needed(alias) || own.contains(&Misfit::AbsentField(alias.clone())))
@@ -358,7 +368,8 @@ fn aliases<'a>(shapes: &'a [Shape], field: &'a str) -> impl Iterator<Item = &'a 
     })
 }
 
-/// Marks a proposal of a program whose version is not committed, so that the older members ignore its new fields.
+/// Marks a proposal of a program whose version is not committed, so that the older members ignore its new
+/// fields.
 #[cold]
 pub(super) fn mark_as_newer(entry: Bytes) -> Bytes {
     let Some(command) = stamped::application_command(&entry) else { return entry };

@@ -90,8 +90,8 @@ impl<S: StateMachine> Node<S> {
 
     /// Removes this node from its cluster, for a process that will not return. Shut it down afterwards.
     ///
-    /// With an [autopilot](crate::seed::Autopilot), the most current learner takes its vote in the same change, and the node
-    /// is not added again until it restarts.
+    /// With an [autopilot](crate::seed::Autopilot), the most current learner takes its vote in the same
+    /// change, and the node is not added again until it restarts.
     ///
     /// # Cancel safety
     ///
@@ -114,16 +114,18 @@ impl<S: StateMachine> Node<S> {
         self.any.local_members().await
     }
 
-    /// The members that ask the [autopilot](crate::seed::Autopilot) for another number of voters than this node does.
+    /// The members that ask the [autopilot](crate::seed::Autopilot) for another number of voters than this
+    /// node does.
     ///
-    /// A leader compares itself with all members, and a follower with its leader. The node stays healthy meanwhile, so that a
-    /// rolling restart can change the number.
+    /// A leader compares itself with all members, and a follower with its leader. The node stays healthy
+    /// meanwhile, so that a rolling restart can change the number.
     pub fn disagreements(&self) -> Vec<Disagreement> {
         self.any.seeding.as_ref().map(|seeding| seeding.disagreements()).unwrap_or_default()
     }
 
-    /// Takes a snapshot that holds every command acknowledged before the call, and discards that part of this node's log.
-    /// Returns the last entry that the snapshot covers, once it is durable. It affects no other node.
+    /// Takes a snapshot that holds every command acknowledged before the call, and discards that part of this
+    /// node's log. Returns the last entry that the snapshot covers, once it is durable. It affects no other
+    /// node.
     ///
     /// # Cancel safety
     ///
@@ -131,15 +133,16 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     ///
-    /// [`AdminError::SnapshotFailed`] if this node cannot [`read`](Node::read) or a serde state has no encoding, and
-    /// [`AdminError::TimedOut`] after `change_timeout`.
+    /// [`AdminError::SnapshotFailed`] if this node cannot [`read`](Node::read) or a serde state has no
+    /// encoding, and [`AdminError::TimedOut`] after `change_timeout`.
     #[doc(alias("compact", "trigger snapshot"))]
     pub async fn snapshot(&self) -> Result<EntryId, AdminError> {
         self.any.snapshot().await
     }
 
-    /// Commits a new application version under [`manual_version_commit`](crate::Config::manual_version_commit), after which no
-    /// member can go back to an older program. Call it on any member. That member first tries its migration again.
+    /// Commits a new application version under
+    /// [`manual_version_commit`](crate::Config::manual_version_commit), after which no member can go back to
+    /// an older program. Call it on any member. That member first tries its migration again.
     ///
     /// # Cancel safety
     ///
@@ -147,8 +150,8 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     ///
-    /// [`AdminError::VersionNotDeclared`] names a member that is down, runs an older program or has failed its trial. Repeating
-    /// the call is safe.
+    /// [`AdminError::VersionNotDeclared`] names a member that is down, runs an older program or has failed
+    /// its trial. Repeating the call is safe.
     #[doc(alias("finalize upgrade"))]
     pub async fn commit_version(&self, version: u32) -> Result<(), AdminError> {
         self.any.commit_version(version).await
@@ -169,30 +172,32 @@ impl<S: StateMachine> Node<S> {
     /// }
     /// ```
     ///
-    /// This node becomes the leader. Each replica that differs writes a backup, and none is rebuilt before all have one. They
-    /// then answer no call until this node's snapshot has reached them. They keep their votes, and the members do not change.
+    /// This node becomes the leader. Each replica that differs writes a backup, and none is rebuilt before
+    /// all have one. They then answer no call until this node's snapshot has reached them. They keep their
+    /// votes, and the members do not change.
     ///
     /// It returns the member list once all reachable members have this node's state. A member without a
-    /// [`lag`](crate::members::Member::lag) was unreachable, and is compared when it returns. If no replica differs, the call
-    /// only moves the leadership.
+    /// [`lag`](crate::members::Member::lag) was unreachable, and is compared when it returns. If no replica
+    /// differs, the call only moves the leadership.
     ///
     /// # Cancel safety
     ///
-    /// Once this node leads, the work continues if the future is dropped. Repeating the call waits for that work, or resumes it.
+    /// Once this node leads, the work continues if the future is dropped. Repeating the call waits for that
+    /// work, or resumes it.
     ///
     /// # Errors
     ///
     /// [`AdminError::CannotLead`] on a learner, [`AdminError::Quarantined`], [`AdminError::NotCompared`] or
-    /// [`AdminError::BackupFailed`], after which no state has changed. [`AdminError::DiffersAgain`] if `apply` is still not
-    /// deterministic. [`AdminError::Interrupted`] after an election, or after `change_timeout` but at least a minute: repeat
-    /// the call.
+    /// [`AdminError::BackupFailed`], after which no state has changed. [`AdminError::DiffersAgain`] if
+    /// `apply` is still not deterministic. [`AdminError::Interrupted`] after an election, or after
+    /// `change_timeout` but at least a minute: repeat the call.
     #[doc(alias("resolve dispute", "divergence"))]
     pub async fn keep_replica(&self) -> Result<Members, AdminError> {
         self.any.keep_replica().await
     }
 
-    /// Sets [`ApplyContext::time`](crate::ApplyContext::time) to the leader's wall clock, even if that is earlier. Call
-    /// it on any member, after correcting clocks that had moved the time into the future.
+    /// Sets [`ApplyContext::time`](crate::ApplyContext::time) to the leader's wall clock, even if that is
+    /// earlier. Call it on any member, after correcting clocks that had moved the time into the future.
     ///
     /// # Cancel safety
     ///
@@ -228,7 +233,8 @@ impl AnyNode {
         result
     }
 
-    /// Removes this node. With an autopilot, the same change gives its vote to the learner with the least lag.
+    /// Removes this node. With an autopilot, the same change gives its vote to the learner with the least
+    /// lag.
     async fn remove_self(&self) -> Result<Members, AdminError> {
         let mut change = Change::new().remove(self.id());
         if !self.seeding.as_ref().is_some_and(|seeding| seeding.has_autopilot) || !self.status().voter {
@@ -274,7 +280,8 @@ impl AnyNode {
             return Err(AdminError::Quarantined);
         }
         self.transfer_leadership(self.id()).await?;
-        // The transfer waits for a call on another node, which may have replaced the state that this call was to keep.
+        // The transfer waits for a call on another node, which may have replaced the state that this call was
+        // to keep.
         loop {
             match events.try_recv() {
                 Ok(Event::Quarantined { .. } | Event::Rebuilt) => return Err(AdminError::Quarantined),

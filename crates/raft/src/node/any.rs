@@ -1,7 +1,7 @@
 //! A node without the type of its state machine.
 //!
-//! Generic code is compiled again for each state machine type, in the user's crate. So [`Node`](super::Node) only converts
-//! commands, responses and reads, and leaves the work to [`AnyNode`], which is compiled once.
+//! Generic code is compiled again for each state machine type, in the user's crate. So [`Node`](super::Node)
+//! only converts commands, responses and reads, and leaves the work to [`AnyNode`], which is compiled once.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -50,7 +50,8 @@ pub(crate) struct AnyNode {
     pub(super) change_timeout: Duration,
     pub(super) uses_time: bool,
     pub(super) schema: Schema,
-    /// The program's version under an exact schema, and otherwise zero. Until the cluster has it, commands may be transcoded.
+    /// The program's version under an exact schema, and otherwise zero. Until the cluster has it, commands
+    /// may be transcoded.
     pub(super) exact_version: u32,
     pub(super) sessions: Sessions,
     pub(super) quota: Arc<Quota>,
@@ -108,7 +109,8 @@ impl AnyNode {
         self.findings.lock().all_fields()
     }
 
-    /// The dropped fields that were in use. Those of a canary that was rolled back are no problem for an operator.
+    /// The dropped fields that were in use. Those of a canary that was rolled back are no problem for an
+    /// operator.
     #[cfg(feature = "typed")]
     pub(crate) fn lost_fields(&self) -> Vec<String> {
         self.findings.lock().dropped_fields.iter().cloned().collect()

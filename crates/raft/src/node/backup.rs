@@ -19,8 +19,8 @@ use crate::types::state_machine::StateMachine;
 impl<S: StateMachine> Node<S> {
     /// Streams a [`backup`](Node::backup) to a new file, and returns the last entry that it includes.
     ///
-    /// It buffers 256 KiB besides what the state machine's [`SnapshotWriter`](crate::SnapshotWriter) holds. The file
-    /// appears only once it is complete and durable, as with [`Backup::save`]. Restore it with
+    /// It buffers 256 KiB besides what the state machine's [`SnapshotWriter`](crate::SnapshotWriter) holds.
+    /// The file appears only once it is complete and durable, as with [`Backup::save`]. Restore it with
     /// [`Backup::restore_file`].
     ///
     /// ```
@@ -46,8 +46,9 @@ impl<S: StateMachine> Node<S> {
         self.any.backup_to(path, History::Included).await
     }
 
-    /// Like [`backup_to`](Node::backup_to), but a store of `quorate-kv` leaves out its history of changes. After a restore,
-    /// earlier revisions count as compacted. For any other state machine, both calls write the same backup.
+    /// Like [`backup_to`](Node::backup_to), but a store of `quorate-kv` leaves out its history of changes.
+    /// After a restore, earlier revisions count as compacted. For any other state machine, both calls write
+    /// the same backup.
     ///
     /// # Errors
     ///
@@ -68,19 +69,21 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     ///
-    /// As for [`read`](Node::read), or [`ReadError::Unencodable`] if the state machine's snapshot fails or panics. The
-    /// node runs on.
+    /// As for [`read`](Node::read), or [`ReadError::Unencodable`] if the state machine's snapshot fails or
+    /// panics. The node runs on.
     pub async fn backup(&self) -> Result<Backup, ReadError> {
         self.any.backup().await
     }
 
-    /// Reads the whole state as a backup would, which checks the checksums of a state on disk. It is for `quorate::Cluster`.
+    /// Reads the whole state as a backup would, which checks the checksums of a state on disk. It is for
+    /// `quorate::Cluster`.
     #[doc(hidden)]
     pub async fn verify_state(&self) -> Result<(), BackupError> {
         self.any.verify_state().await
     }
 
-    /// Has this node's backups name their service. It is for `quorate::Cluster`, and only the first call counts.
+    /// Has this node's backups name their service. It is for `quorate::Cluster`, and only the first call
+    /// counts.
     #[doc(hidden)]
     pub fn name_service(&self, name: &str) {
         assert!(is_service_name(name), "the caller has checked the name");
@@ -125,8 +128,8 @@ impl AnyNode {
         self.service.get().cloned()
     }
 
-    /// Runs `write` on a current view, beside the applies. Its last argument tells whether the caller still waits and
-    /// the node still runs.
+    /// Runs `write` on a current view, beside the applies. Its last argument tells whether the caller still
+    /// waits and the node still runs.
     pub(crate) async fn with_view<T: Send + 'static>(
         &self,
         history: History,

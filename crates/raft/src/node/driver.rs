@@ -142,8 +142,8 @@ impl Host for RaftHost {
     }
 
     fn output(&mut self, output: EngineOutput, cx: &mut Context<'_, Self>) {
-        // The read token must cover this output before the state machine responds to a caller. A quarantined node's log
-        // may have been replaced by an empty one, and its token must not move back.
+        // The read token must cover this output before the state machine responds to a caller. A quarantined
+        // node's log may have been replaced by an empty one, and its token must not move back.
         let token = cx.core().read_token();
         if !cx.core().is_quarantined() || token.index > self.observer.published_token.index {
             self.observer.token(token);
@@ -272,7 +272,8 @@ impl RaftHost {
         }
     }
 
-    /// Passes a task to the state machine's task if it needs the state, and otherwise to the storage's thread.
+    /// Passes a task to the state machine's task if it needs the state, and otherwise to the storage's
+    /// thread.
     fn route_task(&mut self, task: SnapshotTask, cx: &mut Context<'_, Self>) {
         match task {
             SnapshotTask(Task::KeepState) => self.queue_job(Job::BackUpContradicted(cx.core().lineage())),
@@ -293,7 +294,8 @@ impl RaftHost {
         match output {
             Output::Send { to, message } => self.links.send(to, message),
             Output::Persist(write) => {
-                // The storage's thread sends the acknowledgement only after its sync, so it still follows the durable write.
+                // The storage's thread sends the acknowledgement only after its sync, so it still follows the
+                // durable write.
                 let acknowledgement =
                     if self.disk_acknowledges { cx.core_mut().take_acknowledgement(write.id) } else { None };
                 cx.submit(DiskJob::Write(write, acknowledgement.map(Box::new)));
@@ -301,7 +303,8 @@ impl RaftHost {
             Output::Load(request) => cx.submit(DiskJob::Load(request)),
             Output::LoadSnapshot { .. } => unreachable!("an attached engine loads snapshots with tasks"),
             Output::Apply(batch) => {
-                // The state machine's task publishes its progress, which must not pass the published commit index.
+                // The state machine's task publishes its progress, which must not pass the published commit
+                // index.
                 self.observer.status(cx.core().status());
                 let replies = self.replies(&batch);
                 #[cfg(feature = "metrics")]

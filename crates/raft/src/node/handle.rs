@@ -12,9 +12,10 @@ use crate::engine::{AdminRequest, Event, Status};
 use crate::types::error::AdminError;
 use crate::types::state_machine::StateMachine;
 
-/// Method syntax selects `Node`'s inherent methods, so write `Handle::watch(&node)` for these forms. The error in
-/// [`Stop::Failed`] is a [`StopReason`](crate::StopReason). If the transport shuts down, only these forms report a
-/// stop: the node keeps running, and [`Node::stopped`] waits until it has released its storage.
+/// Method syntax selects `Node`'s inherent methods, so write `Handle::watch(&node)` for these forms. The
+/// error in [`Stop::Failed`] is a [`StopReason`](crate::StopReason). If the transport shuts down, only these
+/// forms report a stop: the node keeps running, and [`Node::stopped`] waits until it has released its
+/// storage.
 impl<S: StateMachine> Handle for Node<S> {
     type Status = Status;
     type Event = Event;
@@ -33,14 +34,15 @@ impl<S: StateMachine> Handle for Node<S> {
     }
 
     /// Succeeds while the node runs, is [`Availability::Ready`] and knows of no damage to its log and no
-    /// [failed migration](Status::has_failed_migration). It sends no message, so a partition is noticed after an election timeout,
-    /// and on a leader only with [`check_quorum`](crate::Config::check_quorum).
+    /// [failed migration](Status::has_failed_migration). It sends no message, so a partition is noticed after
+    /// an election timeout, and on a leader only with [`check_quorum`](crate::Config::check_quorum).
     ///
-    /// A [dispute](Status::is_disputed) does not fail it, because the nodes must stay ready while the fix is rolled out.
+    /// A [dispute](Status::is_disputed) does not fail it, because the nodes must stay ready while the fix is
+    /// rolled out.
     ///
-    /// With an [autopilot](crate::seed::Autopilot), a process that starts or returns without a vote first waits until it has
-    /// one, or is a stable spare beside a full set of voters. With a [`Seed`](crate::Seed), a member that has moved waits until
-    /// its new address is recorded.
+    /// With an [autopilot](crate::seed::Autopilot), a process that starts or returns without a vote first
+    /// waits until it has one, or is a stable spare beside a full set of voters. With a
+    /// [`Seed`](crate::Seed), a member that has moved waits until its new address is recorded.
     fn health(&self) -> Result<(), Unhealthy> {
         self.any.health()
     }
@@ -54,9 +56,10 @@ impl<S: StateMachine> Handle for Node<S> {
     }
 }
 
-/// A voter may stop if a majority of the others is healthy, can write to its disks and is fully connected. A check costs each
-/// of them a sync, and a refusal takes up to twice `election_timeout_max`. A learner may stop unless it is being promoted.
-/// A node with a reservation gives up the leadership, and a membership change that needs it waits.
+/// A voter may stop if a majority of the others is healthy, can write to its disks and is fully connected. A
+/// check costs each of them a sync, and a refusal takes up to twice `election_timeout_max`. A learner may
+/// stop unless it is being promoted. A node with a reservation gives up the leadership, and a membership
+/// change that needs it waits.
 impl<S: StateMachine> Replicated for Node<S> {
     async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
         self.any.reserve_stop(time).await

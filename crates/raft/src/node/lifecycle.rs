@@ -68,12 +68,12 @@ impl<S: StateMachine> Node<S> {
     /// Stops the node and waits until it has released its storage.
     ///
     /// A leader first transfers leadership, which takes at most about `election_timeout_max`. New proposals
-    /// fail with [`NotRunning`](crate::ProposeError::NotRunning). Those that have not reached the state machine when the node
-    /// stops fail with [`Stopped`](crate::ProposeError::Stopped), an unknown outcome. A running storage call or apply is
-    /// awaited for up to 10 s.
+    /// fail with [`NotRunning`](crate::ProposeError::NotRunning). Those that have not reached the state
+    /// machine when the node stops fail with [`Stopped`](crate::ProposeError::Stopped), an unknown outcome. A
+    /// running storage call or apply is awaited for up to 10 s.
     ///
-    /// For a planned restart, use [`shutdown_when_safe`](crate::handle::Replicated::shutdown_when_safe), which first waits until
-    /// the cluster can spare the node.
+    /// For a planned restart, use [`shutdown_when_safe`](crate::handle::Replicated::shutdown_when_safe),
+    /// which first waits until the cluster can spare the node.
     ///
     /// ```
     /// use quorate_raft::{Node, StateMachine};
@@ -100,15 +100,15 @@ impl<S: StateMachine> Node<S> {
         self.any.stopped().await
     }
 
-    /// Why a node with a [`Seed`](crate::Seed) had not formed or joined a cluster at its last search. `None` while it
-    /// is ready.
+    /// Why a node with a [`Seed`](crate::Seed) had not formed or joined a cluster at its last search. `None`
+    /// while it is ready.
     #[doc(alias = "waiting reason")]
     pub fn doubt(&self) -> Option<Doubt> {
         self.any.doubt()
     }
 
-    /// The names of the stored fields whose data this process has dropped, or whose backups are still kept; at most 64.
-    /// See [`Event::FieldsDropped`](crate::Event::FieldsDropped).
+    /// The names of the stored fields whose data this process has dropped, or whose backups are still kept;
+    /// at most 64. See [`Event::FieldsDropped`](crate::Event::FieldsDropped).
     pub fn dropped_fields(&self) -> Vec<String> {
         self.any.dropped_fields()
     }

@@ -132,13 +132,15 @@ pub trait Links: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Whether the links have an address for this peer other than from their own [`set_address`](Links::set_address).
-    /// Its entry in a member list may then be any text. The default is `false`.
+    /// Whether the links have an address for this peer other than from their own
+    /// [`set_address`](Links::set_address). Its entry in a member list may then be any text. The default is
+    /// `false`.
     fn knows_peer(&self, _node: NodeId) -> bool {
         false
     }
 
-    /// The node IDs that two running processes are using. It is polled a few times a second. The default is none.
+    /// The node IDs that two running processes are using. It is polled a few times a second. The default is
+    /// none.
     fn duplicate_nodes(&self) -> Vec<NodeId> {
         Vec::new()
     }
@@ -147,14 +149,14 @@ pub trait Links: Send + Sync + 'static {
     /// [`TransportLinks`] should forward it, for [`Config::sleep_after`].
     fn configure(&self, _config: &Config) {}
 
-    /// Whether the storage's thread may also send, even during another send or after [`stop`](Links::stop). That
-    /// saves a follower one task wake-up for each sync. The default is `false`.
+    /// Whether the storage's thread may also send, even during another send or after [`stop`](Links::stop).
+    /// That saves a follower one task wake-up for each sync. The default is `false`.
     fn sends_from_any_thread(&self) -> bool {
         false
     }
 
-    /// The links over a transport, which a [`Seed`](crate::Seed) needs. A wrapper of [`TransportLinks`] should forward
-    /// it. The default is `None`.
+    /// The links over a transport, which a [`Seed`](crate::Seed) needs. A wrapper of [`TransportLinks`]
+    /// should forward it. The default is `None`.
     fn transport_links(&self) -> Option<TransportLinks> {
         None
     }

@@ -1,4 +1,5 @@
-//! Log lines that name their node, group and service. One process runs many groups, so a line without those is ambiguous.
+//! Log lines that name their node, group and service. One process runs many groups, so a line without those
+//! is ambiguous.
 
 use quorate_core::NodeId;
 use tracing::Span;
@@ -23,7 +24,8 @@ impl Origin {
     /// Names the service in the lines of code that does not know it. Without a service, it does nothing.
     pub(crate) fn span(&self) -> Span {
         match &self.service {
-            // At this level, each filter that passes a line passes the span too. It outlives the caller's span, so it has no parent.
+            // At this level, each filter that passes a line passes the span too. It outlives the caller's
+            // span, so it has no parent.
             Some(service) => tracing::error_span!(parent: None, "quorate", service),
             None => Span::none(),
         }

@@ -1,4 +1,5 @@
-//! Explains why a node knows no leader. It states what the node has observed, and gives a remedy only for a known cause.
+//! Explains why a node knows no leader. It states what the node has observed, and gives a remedy only for a
+//! known cause.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -118,7 +119,8 @@ fn no_majority(voters: usize, silent: &[SilentVoter], seeding: Option<&Seeding>)
     let mut parts = vec![format!("a majority of the {voters} voters is missing")];
     let empty_peers = seeding.map(Seeding::empty_peers).unwrap_or_default();
     parts.extend(silent.iter().map(|voter| voter.describe(seeding, &empty_peers)));
-    // A voter that is only silent may be rebooting, or serving beyond a partition. A recovery would then lose its writes.
+    // A voter that is only silent may be rebooting, or serving beyond a partition. A recovery would then lose
+    // its writes.
     let replaced = silent.iter().filter(|voter| voter.is_replaced(&empty_peers)).count();
     if 2 * replaced >= voters {
         parts.push(REPLACED.to_owned());

@@ -62,9 +62,9 @@ impl<S: StateMachine> Node<S> {
 
     /// Proposes several commands at once, and returns one result for each, in the same order.
     ///
-    /// It costs less than as many concurrent calls of [`propose`](Self::propose), and gives the same guarantees. The
-    /// batch is not atomic: each command succeeds or fails on its own. To apply several changes together or in a
-    /// fixed order, put them in one command.
+    /// It costs less than as many concurrent calls of [`propose`](Self::propose), and gives the same
+    /// guarantees. The batch is not atomic: each command succeeds or fails on its own. To apply several
+    /// changes together or in a fixed order, put them in one command.
     ///
     /// ```
     #[doc = include_str!("doctest_counter.txt")]
@@ -87,8 +87,8 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     ///
-    /// As for `propose`. The commands beyond `Config::proposals_max` or `Config::uncommitted_bytes_max` fail with
-    /// [`ProposeError::Overloaded`], even on an idle node.
+    /// As for `propose`. The commands beyond `Config::proposals_max` or `Config::uncommitted_bytes_max` fail
+    /// with [`ProposeError::Overloaded`], even on an idle node.
     #[doc(alias("client_write_many", "bulk"))]
     pub async fn propose_batch(
         &self,
@@ -119,7 +119,8 @@ pub(crate) async fn propose_urgent<S: StateMachine>(
 
 /// Encodes a command for a node that runs an `S`.
 ///
-/// `source` is what the command was decoded from. The command itself is never applied, because encoding may have changed it.
+/// `source` is what the command was decoded from. The command itself is never applied, because encoding may
+/// have changed it.
 pub(crate) fn prepare<S: StateMachine>(
     node: &AnyNode,
     command: S::Command,
@@ -133,8 +134,9 @@ pub(crate) fn prepare<S: StateMachine>(
             encoded.growth = encoded.len().saturating_sub(bincode.len());
         }
     }
-    // The decoded command saves this node decoding it again. A type that is not `Typed` may keep the buffer that it was
-    // decoded from. While older members may transcode the command, this node must apply what the log has.
+    // The decoded command saves this node decoding it again. A type that is not `Typed` may keep the buffer
+    // that it was decoded from. While older members may transcode the command, this node must apply what the
+    // log has.
     let is_logged_as_is = is_typed && encoded.is_final() && node.exact_version <= status.application_version;
     let decoded = if is_logged_as_is { decoded } else { None };
     Ok(Prepared { command: encoded, slot: Slot::new::<S::Command, S::Response>(decoded) })
@@ -142,7 +144,8 @@ pub(crate) fn prepare<S: StateMachine>(
 
 /// Like [`prepare`], for a command whose `bytes` need no check beyond having decoded.
 ///
-/// `bytes` may be a slice of a transport's buffer. The log does not retain that, because a stamp makes a copy.
+/// `bytes` may be a slice of a transport's buffer. The log does not retain that, because a stamp makes a
+/// copy.
 #[cfg(feature = "typed")]
 pub(crate) fn prepare_canonical<S: StateMachine>(
     node: &AnyNode,
@@ -160,7 +163,8 @@ pub(crate) fn response<S: StateMachine>(slot: Slot) -> S::Response {
 }
 
 impl AnyNode {
-    /// Proposes a command now, and returns a future of its filled slot. `once` is the command's session and its number in that.
+    /// Proposes a command now, and returns a future of its filled slot. `once` is the command's session and
+    /// its number in that.
     pub(crate) fn propose(
         &self,
         Prepared { command, slot }: Prepared,

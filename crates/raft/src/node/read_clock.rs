@@ -1,7 +1,7 @@
 //! Keeps the replicated clock current for the reads that use it.
 //!
-//! The time goes through the log. A reading of the leader's own clock could be ahead of the next leader's, which would then
-//! revive something that a query has seen expire.
+//! The time goes through the log. A reading of the leader's own clock could be ahead of the next leader's,
+//! which would then revive something that a query has seen expire.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -69,7 +69,8 @@ impl AnyNode {
     }
 
     fn propose_tick(&self) -> Applied {
-        // Closing a session that does not exist changes only the clocks, and each release of format 2 can apply it.
+        // Closing a session that does not exist changes only the clocks, and each release of format 2 can
+        // apply it.
         let pending = self.enqueue(Proposal::CloseSession(SessionId::from(0)).into(), None);
         let applied = async move {
             match super::proposals::answer(pending).await {

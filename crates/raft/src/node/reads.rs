@@ -145,7 +145,8 @@ impl<S: StateMachine> Node<S> {
         self.any.read(None, erased(read)).await
     }
 
-    /// Runs a linearizable read that can depend on the [time](QueryContext::time), such as a check for expiry.
+    /// Runs a linearizable read that can depend on the [time](QueryContext::time), such as a check for
+    /// expiry.
     ///
     /// ```
     /// use std::time::SystemTime;
@@ -160,8 +161,8 @@ impl<S: StateMachine> Node<S> {
     /// }
     /// ```
     ///
-    /// If the closure asks for the time and that is out of date, the node commits an entry with the leader's time and runs a clone
-    /// of the closure. Otherwise the call costs the same as [`read`](Node::read).
+    /// If the closure asks for the time and that is out of date, the node commits an entry with the leader's
+    /// time and runs a clone of the closure. Otherwise the call costs the same as [`read`](Node::read).
     ///
     /// # Cancel safety
     ///

@@ -1,7 +1,8 @@
 //! Backups and disaster recovery.
 //!
-//! A restore or a forced recovery starts a new cluster instance with one voter, which fences off the old one. See the
-//! [procedures](crate::manual::operations#back-up-and-restore). The `quorate-admin` program runs both from a shell.
+//! A restore or a forced recovery starts a new cluster instance with one voter, which fences off the old one.
+//! See the [procedures](crate::manual::operations#back-up-and-restore). The `quorate-admin` program runs both
+//! from a shell.
 
 mod backup;
 mod file;
@@ -54,8 +55,9 @@ pub fn force_recover(storage: impl Storage, node: impl Into<NodeId>) -> Result<E
     recover(storage, node.into(), None)
 }
 
-/// Makes a copy of a node's storage the only voter of a new cluster with another [name](ClusterId::from_name). The original
-/// cluster can keep running. Otherwise it is like [`force_recover`].
+/// Makes a copy of a node's storage the only voter of a new cluster with another
+/// [name](ClusterId::from_name). The original cluster can keep running. Otherwise it is like
+/// [`force_recover`].
 ///
 /// # Errors
 ///
@@ -80,8 +82,9 @@ fn recover(
     restart_alone(&mut storage, recovered, node, new_name, Vec::new())
 }
 
-/// Appends a configuration whose only voter is `node`, in a new term and a new cluster instance. The old members refuse
-/// another instance's messages, so the two histories cannot mix. `entries` replace the end of the log.
+/// Appends a configuration whose only voter is `node`, in a new term and a new cluster instance. The old
+/// members refuse another instance's messages, so the two histories cannot mix. `entries` replace the end of
+/// the log.
 fn restart_alone(
     storage: &mut dyn Storage,
     recovered: Recovered,

@@ -60,11 +60,11 @@ impl<S: StateMachine> Node<S> {
         self.any.open_session(0).await
     }
 
-    /// Proposes a command that is applied at most once. A call with the same `session` and `sequence`, on any node,
-    /// returns the first response.
+    /// Proposes a command that is applied at most once. A call with the same `session` and `sequence`, on any
+    /// node, returns the first response.
     ///
-    /// A session has one command in flight. Give each new command a higher `sequence`: the session remembers only
-    /// the latest, and does not compare the commands.
+    /// A session has one command in flight. Give each new command a higher `sequence`: the session remembers
+    /// only the latest, and does not compare the commands.
     ///
     /// # Cancel safety
     ///
@@ -171,9 +171,9 @@ pub(super) struct Sessions {
 
 /// A client session: it retries a command until it has an answer, and the cluster applies the command once.
 ///
-/// It has one command in flight, so open one for each concurrent client. After half of `session_timeout` without
-/// a command, the next one first replaces the session. Dropping it closes it.
-/// The [manual](crate::manual::sessions) has an example.
+/// It has one command in flight, so open one for each concurrent client. After half of `session_timeout`
+/// without a command, the next one first replaces the session. Dropping it closes it. The
+/// [manual](crate::manual::sessions) has an example.
 #[doc(alias("exactly once", "client session"))]
 pub struct Session<S: StateMachine> {
     any: AnySession,
@@ -193,26 +193,27 @@ struct AnySession {
 }
 
 impl<S: StateMachine> Session<S> {
-    /// Replicates a command and returns its response. It retries after timeouts and leader changes, for about three
-    /// times [`proposal_timeout`](crate::Config::proposal_timeout).
+    /// Replicates a command and returns its response. It retries after timeouts and leader changes, for about
+    /// three times [`proposal_timeout`](crate::Config::proposal_timeout).
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the outcome is unknown until [`retry`](Session::retry) succeeds. The command cannot
-    /// be applied after a later one of this session.
+    /// If the future is dropped, the outcome is unknown until [`retry`](Session::retry) succeeds. The command
+    /// cannot be applied after a later one of this session.
     ///
     /// # Errors
     ///
-    /// [`ProposeError`]. If its outcome is unknown, call [`retry`](Session::retry): proposing again makes a new
-    /// command.
+    /// [`ProposeError`]. If its outcome is unknown, call [`retry`](Session::retry): proposing again makes a
+    /// new command.
     pub async fn propose(&mut self, command: impl Into<S::Command>) -> Result<S::Response, ProposeError> {
         let command = prepare::<S>(&self.any.node, command.into(), None)?.command;
         self.any.sequence += 1;
         self.any.send(command, None, empty_slot::<S>).await.map(response::<S>)
     }
 
-    /// Repeats the latest command through `node`, which may be any member, and returns the command's first response.
-    /// The session then stays with that node. Returns `None` unless the latest command's outcome is unknown.
+    /// Repeats the latest command through `node`, which may be any member, and returns the command's first
+    /// response. The session then stays with that node. Returns `None` unless the latest command's outcome is
+    /// unknown.
     ///
     /// # Cancel safety
     ///
@@ -220,7 +221,8 @@ impl<S: StateMachine> Session<S> {
     ///
     /// # Errors
     ///
-    /// As for [`propose`](Session::propose). After [`ProposeError::SessionExpired`] the outcome stays unknown.
+    /// As for [`propose`](Session::propose). After [`ProposeError::SessionExpired`] the outcome stays
+    /// unknown.
     pub async fn retry(&mut self, node: &Node<S>) -> Result<Option<S::Response>, ProposeError> {
         self.any.node = Arc::clone(&node.any);
         let Some(command) = self.any.unanswered.clone() else { return Ok(None) };

@@ -34,8 +34,8 @@ use crate::types::state_machine::interceptor::Interceptor;
 
 /// # Starting
 impl<S: StateMachine> Node<S> {
-    /// Starts a node; [`Node`] shows a whole program. Nodes that are given the same `transport` share it, if each has its own
-    /// [`Config::group`](Config::group()).
+    /// Starts a node; [`Node`] shows a whole program. Nodes that are given the same `transport` share it, if
+    /// each has its own [`Config::group`](Config::group()).
     ///
     /// `machine` is the initial state. A stored snapshot is restored into it before this returns. Later
     /// commands are applied once they are known to be committed, and [`read`](Node::read) waits for them.
@@ -75,7 +75,8 @@ impl<S: StateMachine> Node<S> {
         Self::start_intercepted(config, storage, machine, links, Draws::random()?, None).await
     }
 
-    /// Starts a node with explicit [`Links`] and random values. See the [example](super::links::TransportGroups).
+    /// Starts a node with explicit [`Links`] and random values. See the
+    /// [example](super::links::TransportGroups).
     ///
     /// Use it with [`TransportGroups`](super::links::TransportGroups), for custom links, and in tests.
     /// `draws.boot` must be new for this node and group.
@@ -113,7 +114,8 @@ impl<S: StateMachine> Node<S> {
     }
 }
 
-/// Wraps the user's state machine. It reads the state machine's database, so it runs only after the storage is claimed.
+/// Wraps the user's state machine. It reads the state machine's database, so it runs only after the storage
+/// is claimed.
 type NewApplier = Box<dyn FnOnce() -> Result<Box<AnyApplier>, ApplyError> + Send>;
 
 /// The links of the config's group on a transport.
@@ -136,7 +138,8 @@ fn start(
     Box::pin(run(config, storage, applier, links, draws))
 }
 
-/// Runs the phases of a start. The checks that need no storage come first, and the node sends nothing before the last check.
+/// Runs the phases of a start. The checks that need no storage come first, and the node sends nothing before
+/// the last check.
 async fn run(
     mut config: Config,
     mut storage: Box<dyn Storage>,
@@ -144,7 +147,8 @@ async fn run(
     links: Arc<dyn Links>,
     draws: Draws,
 ) -> Result<Arc<AnyNode>, StartError> {
-    // 1. Check the config, before a mistake in it can touch the storage. A repeated ID must not keep a member from restarting, so
+    // 1. Check the config, before a mistake in it can touch the storage. A repeated ID must not keep a member
+    //    from restarting, so
     // that error waits until the storage shows whether the node is empty.
     let repeated = config.repeated.take();
     config.check().map_err(|error| rejected(&config, error))?;
@@ -204,7 +208,8 @@ async fn run(
         _claim: claim,
     });
 
-    // 6. Wait for the restore, because the caller must not see the initial state in place of the stored snapshot.
+    // 6. Wait for the restore, because the caller must not see the initial state in place of the stored
+    //    snapshot.
     node.wait(|status| status.applied >= snapshot || status.availability == Availability::Quarantined)
         .await
         .map_err(StopReason::into_start_error)?;
@@ -245,7 +250,8 @@ fn sessions(config: &Config, draws: &Draws, machine: &MachineFacts) -> Sessions 
     }
 }
 
-/// Checks that an empty node can reach its cluster. `repeated` is an ID that the member list gives two addresses.
+/// Checks that an empty node can reach its cluster. `repeated` is an ID that the member list gives two
+/// addresses.
 fn check_addresses(
     config: &Config,
     repeated: Option<UnusableAddress>,

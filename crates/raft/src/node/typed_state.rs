@@ -40,7 +40,8 @@ impl TypedState {
     }
 }
 
-/// The term of the last entry. `None` if a restore or a recovery has left that entry, so it may be the old cluster's.
+/// The term of the last entry. `None` if a restore or a recovery has left that entry, so it may be the old
+/// cluster's.
 fn last_own_term(recovered: &Recovered) -> Option<Term> {
     let latest = Configuration::from_membership(recovered.latest_membership()?).ok()?;
     let is_untouched = latest.changes.is_empty() && latest.version == recovered.last;

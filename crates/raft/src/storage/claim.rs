@@ -1,4 +1,5 @@
-//! Gives a storage one user at a time, so that a second node or a recovery cannot write beside a running node.
+//! Gives a storage one user at a time, so that a second node or a recovery cannot write beside a running
+//! node.
 
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -31,8 +32,9 @@ pub(super) type Token = Option<Arc<()>>;
 
 /// The latest owner of a storage.
 ///
-/// It holds the storage until its claim or its handle is dropped. A dropped `Node` gives up the claim at once, but its
-/// task keeps the handle a little longer. So a restart need not wait, and the old handle is fenced off.
+/// It holds the storage until its claim or its handle is dropped. A dropped `Node` gives up the claim at
+/// once, but its task keeps the handle a little longer. So a restart need not wait, and the old handle is
+/// fenced off.
 #[derive(Default)]
 pub(super) struct Owner {
     claim: Weak<()>,

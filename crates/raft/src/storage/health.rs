@@ -10,15 +10,16 @@ use crate::types::membership::VoterAddresses;
 
 /// A test that a storage is still usable, from [`Storage::health_check`](super::Storage::health_check).
 ///
-/// `Node` runs it every two seconds on Tokio's blocking pool, and stops if it fails. Groups that share a device should
-/// return clones of one value: it then runs once for all of them.
+/// `Node` runs it every two seconds on Tokio's blocking pool, and stops if it fails. Groups that share a
+/// device should return clones of one value: it then runs once for all of them.
 #[derive(Clone)]
 pub struct HealthCheck {
     check: Arc<dyn Fn() -> Result<(), StorageError> + Send + Sync>,
     /// Locked by the node that runs the check. It keeps the failure for the others.
     #[cfg(feature = "driver")]
     pub(crate) turn: Arc<tokio::sync::Mutex<Option<StorageError>>>,
-    /// What a `Log` adds, with the group that this value is for. It travels here because wrappers already forward the check.
+    /// What a `Log` adds, with the group that this value is for. It travels here because wrappers already
+    /// forward the check.
     #[cfg_attr(not(feature = "driver"), allow(dead_code))]
     pub(crate) maintenance: Option<(Arc<dyn Maintenance>, u64)>,
     /// Passes the findings to each group's node.
@@ -41,8 +42,9 @@ pub(crate) trait Maintenance: Send + Sync {
     /// A group's node and cluster, and its last voters if they are known, from outside the log.
     fn identity(&self, group: u64) -> Option<(Identity, VoterAddresses)>;
 
-    /// Records for a while that a group has a quorum without this log, and whether its node has stopped using the log. Once all
-    /// groups have the quorum, the log fails. Once all have also stopped, it is replaced. Returns whether the log is sound.
+    /// Records for a while that a group has a quorum without this log, and whether its node has stopped using
+    /// the log. Once all groups have the quorum, the log fails. Once all have also stopped, it is replaced.
+    /// Returns whether the log is sound.
     fn confirm(&self, group: u64, is_suspended: bool, valid_for: Duration) -> Result<bool, StorageError>;
 }
 
@@ -66,8 +68,8 @@ pub(crate) struct Findings {
 pub(crate) const TICK: Duration = Duration::from_millis(250);
 
 impl HealthCheck {
-    /// Wraps a function that may block. It can run beside the storage's calls, and just after the storage is dropped,
-    /// so it should not keep a lock file open.
+    /// Wraps a function that may block. It can run beside the storage's calls, and just after the storage is
+    /// dropped, so it should not keep a lock file open.
     pub fn new(check: impl Fn() -> Result<(), StorageError> + Send + Sync + 'static) -> Self {
         Self {
             check: Arc::new(check),
@@ -113,7 +115,8 @@ pub(crate) enum Damage {
     Log(Option<String>),
     /// The log can retire a corrupt segment once the entries so far are discarded.
     SegmentAbandoned,
-    /// A log that heals cannot be used any more. If it did not open, this has the voters that were recorded beside it.
+    /// A log that heals cannot be used any more. If it did not open, this has the voters that were recorded
+    /// beside it.
     LogFailed(String, Option<VoterAddresses>),
     /// Such a log still works, but will not be replaced.
     NotHealable(String),

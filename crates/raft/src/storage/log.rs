@@ -56,8 +56,8 @@ use crate::types::identity::Identity;
 ///
 /// The healing forms replace a corrupt log from the peers. The others fail, or stop the node.
 ///
-/// The directory can be renamed under a running node. If it or a file in it is deleted, writes fail, and an idle node
-/// stops within a few seconds. On Unix, only the owner can read a new log.
+/// The directory can be renamed under a running node. If it or a file in it is deleted, writes fail, and an
+/// idle node stops within a few seconds. On Unix, only the owner can read a new log.
 ///
 /// ```
 /// use quorate_raft::storage::StorageError;
@@ -91,8 +91,8 @@ impl Log {
     /// The node [heals from its peers](crate::manual::repair) if the log is corrupt, now or later. It also
     /// turns [`quarantine`](crate::Config::quarantine) on.
     ///
-    /// Once a leader of its cluster confirms a quorum without it, the node renames the log's files to `*.damaged-N` and rejoins as a
-    /// replaced disk. It deletes none of them.
+    /// Once a leader of its cluster confirms a quorum without it, the node renames the log's files to
+    /// `*.damaged-N` and rejoins as a replaced disk. It deletes none of them.
     ///
     /// # Errors
     ///
@@ -110,8 +110,8 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// [`StorageError::Unavailable`] if the log is already open or cannot be read, or if `quorate-admin restore` was
-    /// interrupted or has just written it into the directory above or below.
+    /// [`StorageError::Unavailable`] if the log is already open or cannot be read, or if
+    /// `quorate-admin restore` was interrupted or has just written it into the directory above or below.
     /// [`StorageError::Damaged`] if it is corrupt. A failed write gives [`StorageError::Full`] or
     /// [`StorageError::Failed`].
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
@@ -208,7 +208,8 @@ impl<D: Disk> Log<D> {
 
     /// Lets the log's files follow its size. A small log then takes about 30 MiB of disk instead of 256 MiB.
     ///
-    /// The files start at 4 MiB and grow with the log, up to the configured `segment_bytes`. Call it after each opening. It blocks.
+    /// The files start at 4 MiB and grow with the log, up to the configured `segment_bytes`. Call it after
+    /// each opening. It blocks.
     ///
     /// # Errors
     ///
@@ -226,8 +227,9 @@ impl<D: Disk> Log<D> {
         Self::for_group(Arc::clone(&self.shared), self.limits, group)
     }
 
-    /// An ID for the node that runs on this log, which needs no configuration: the one that the log records, or else one
-    /// of 48 random bits that lasts as long as the directory. A node on a new disk is thus a new node.
+    /// An ID for the node that runs on this log, which needs no configuration: the one that the log records,
+    /// or else one of 48 random bits that lasts as long as the directory. A node on a new disk is thus a new
+    /// node.
     ///
     /// A log that release 0.1.0 wrote last records none; keep giving that node its ID.
     ///
@@ -268,10 +270,12 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Deletes a group's entries, snapshots and identity. Stop its node first, and remove that node from the group:
-    /// afterwards the group's storage is like a new disk. The call blocks. If it is interrupted, repeat it.
+    /// Deletes a group's entries, snapshots and identity. Stop its node first, and remove that node from the
+    /// group: afterwards the group's storage is like a new disk. The call blocks. If it is interrupted,
+    /// repeat it.
     ///
-    /// A corrupt log that [heals](Log::open_healing) only stops waiting for the group, whose data is set aside with the rest.
+    /// A corrupt log that [heals](Log::open_healing) only stops waiting for the group, whose data is set
+    /// aside with the rest.
     ///
     /// # Errors
     ///
@@ -296,7 +300,8 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Reads all files of the log, and checks their checksums. It blocks, but not the log's writers. It is for `quorate::Cluster`.
+    /// Reads all files of the log, and checks their checksums. It blocks, but not the log's writers. It is
+    /// for `quorate::Cluster`.
     #[doc(hidden)]
     pub fn verify(&self) -> Result<(), StorageError> {
         let scrub = lock(&self.shared.device.wal).as_ref().map_err(Clone::clone)?.scrub();
@@ -328,7 +333,8 @@ impl<D: Disk> Log<D> {
         Files::new(&self.shared.device.files, self.group)
     }
 
-    /// Runs an operation under the WAL's lock. Its failure is final: all later operations return the same error.
+    /// Runs an operation under the WAL's lock. Its failure is final: all later operations return the same
+    /// error.
     fn with_wal<R>(
         &mut self,
         work: impl FnOnce(&mut Self, &mut quorate_wal::Log<D>) -> Result<R, StorageError>,

@@ -13,8 +13,8 @@ use crate::types::entry::{Entry, EntryId, Index};
 
 /// In-memory [`Storage`], for tests and for groups that need no durability.
 ///
-/// Clones share the data, and only one node can run on them at a time. [`crash`](Memory::crash) simulates a power
-/// failure. Calls do no I/O, so the driver makes them inline.
+/// Clones share the data, and only one node can run on them at a time. [`crash`](Memory::crash) simulates a
+/// power failure. Calls do no I/O, so the driver makes them inline.
 ///
 /// ```
 /// use quorate_raft::storage::{Memory, Storage, Write};

@@ -1,7 +1,8 @@
 //! The files of a streamed snapshot.
 //!
-//! A part is named `p-STREAM-START-END`, after its byte range in hexadecimal. The manifest, `m-TERM-INDEX`, is written
-//! last. It holds a version (u8, 1), the stream's name and the end of each part (u64), both with a count (u32).
+//! A part is named `p-STREAM-START-END`, after its byte range in hexadecimal. The manifest, `m-TERM-INDEX`,
+//! is written last. It holds a version (u8, 1), the stream's name and the end of each part (u64), both with a
+//! count (u32).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,8 +18,8 @@ use crate::types::wire::reader::{Reader, ReaderExt};
 /// Named, immutable files beside a [`Storage`](crate::Storage), which hold large snapshots in parts, the
 /// idle sessions of an on-disk state machine, and the entry at which `apply` has panicked.
 ///
-/// Calls come from several threads, but never at once for the same name. A name has at most 72 characters from
-/// `a-z`, `0-9`, `-` and `.`.
+/// Calls come from several threads, but never at once for the same name. A name has at most 72 characters
+/// from `a-z`, `0-9`, `-` and `.`.
 pub trait SnapshotFiles: Send + Sync + 'static {
     /// Creates or replaces a file atomically, and returns once it is durable.
     fn write(&self, name: &str, contents: &[u8]) -> Result<(), StorageError>;
@@ -32,8 +33,9 @@ pub trait SnapshotFiles: Send + Sync + 'static {
     /// The names of all files.
     fn list(&self) -> Result<Vec<String>, StorageError>;
 
-    /// Stores a backup of the snapshot at `index`, where an operator can get it, because these `fields` or only declared ones are
-    /// being dropped. Returns its name once it is durable. It is not one of the [listed](Self::list) files. The default keeps nothing.
+    /// Stores a backup of the snapshot at `index`, where an operator can get it, because these `fields` or
+    /// only declared ones are being dropped. Returns its name once it is durable. It is not one of the
+    /// [listed](Self::list) files. The default keeps nothing.
     fn keep_backup(
         &self,
         index: Index,
@@ -49,9 +51,9 @@ pub trait SnapshotFiles: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
-    /// Stores a backup of the state at `index`, where an operator can get it, because another replica's state is about to
-    /// replace it. `write` produces the bytes. Returns the backup's name once it is durable. It is not one of the
-    /// [listed](Self::list) files. The default keeps nothing.
+    /// Stores a backup of the state at `index`, where an operator can get it, because another replica's state
+    /// is about to replace it. `write` produces the bytes. Returns the backup's name once it is durable. It
+    /// is not one of the [listed](Self::list) files. The default keeps nothing.
     fn keep_diverged(&self, index: Index, write: WriteBackup<'_>) -> Result<Option<String>, StorageError> {
         let _ = (index, write);
         Ok(None)
@@ -163,8 +165,8 @@ impl Manifest {
     }
 }
 
-/// The files that neither a snapshot from index `floor` on nor a stream in `used` needs. Manifests come last, and must
-/// be removed first.
+/// The files that neither a snapshot from index `floor` on nor a stream in `used` needs. Manifests come last,
+/// and must be removed first.
 pub(crate) fn garbage(
     files: &dyn SnapshotFiles,
     names: Vec<String>,
@@ -206,7 +208,8 @@ pub(crate) const SESSIONS_PREFIX: &str = "s-";
 /// The record of a panic, which also belongs to the applier.
 pub(crate) const POISON_FILE: &str = "poison";
 
-/// Starts a snapshot's header and the markers. In format 2, a state machine's own bytes never come first with it.
+/// Starts a snapshot's header and the markers. In format 2, a state machine's own bytes never come first with
+/// it.
 pub(crate) const MAGIC: &[u8] = b"\xffquorate-raft\x00\x9dS";
 /// Stands for a snapshot whose data is in [`SnapshotFiles`].
 pub(crate) const IN_FILES: Bytes = Bytes::from_static(b"\xffquorate-raft\x00\x9dSfiles");

@@ -54,8 +54,8 @@ use crate::types::seed::Seed;
 ///
 /// # Loading
 ///
-/// With the `serde` feature, a config loads from any serde format. Only `node` is required, and an unknown field is an
-/// error. Loading does not [`check`](Config::check) the values.
+/// With the `serde` feature, a config loads from any serde format. Only `node` is required, and an unknown
+/// field is an error. Loading does not [`check`](Config::check) the values.
 ///
 /// ```toml
 /// node = 1
@@ -78,8 +78,9 @@ use crate::types::seed::Seed;
 /// autopilot = { remove_after = "10m" }
 /// ```
 ///
-/// `members` acts as [`Config::members`]. A config is saved with the fields that it sets instead: `bootstrap`, a list of
-/// IDs, and `addresses`, in the form of `members`. Saving fails if a voter in `bootstrap` has an opaque value.
+/// `members` acts as [`Config::members`]. A config is saved with the fields that it sets instead:
+/// `bootstrap`, a list of IDs, and `addresses`, in the form of `members`. Saving fails if a voter in
+/// `bootstrap` has an opaque value.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
@@ -95,7 +96,8 @@ pub struct Config {
     /// Addresses to pass to the transport, usually set by [`Config::members`]. An address set by a
     /// membership change takes precedence. At most 512 bytes each.
     pub addresses: BTreeMap<NodeId, String>,
-    /// Finds the other nodes behind a name, in place of a member list. Set by [`Config::seed()`]. Only `Node` acts on it.
+    /// Finds the other nodes behind a name, in place of a member list. Set by [`Config::seed()`]. Only `Node`
+    /// acts on it.
     pub seed: Option<Seed>,
     /// The first entry of [`Config::members`] that gave an ID a second address.
     pub(crate) repeated: Option<UnusableAddress>,
@@ -114,19 +116,19 @@ pub struct Config {
     /// Whether the leader gives the vote back to a voter on a new disk once it has caught up. On by default.
     /// When off, promote it with [`Change::add_voter`](crate::Change::add_voter).
     pub promote_replaced_disks: bool,
-    /// The longest a membership change waits for new voters to catch up, and `Node::snapshot` for its snapshot.
-    /// Default 60 s.
+    /// The longest a membership change waits for new voters to catch up, and `Node::snapshot` for its
+    /// snapshot. Default 60 s.
     pub change_timeout: Duration,
     /// The newest disk and wire format to move to: 1 or 2. Default 2. While any member sets 1, a format 1
     /// cluster can go back to release 0.1.0, but cannot change members or transfer leadership.
     pub format_version: u8,
-    /// The newest revision of format 2 to move to: 0 or 1. Default 1, which is format 2.1. It has the self-describing
-    /// encoding, application versions, divergence checks and clock bounds. While any member sets 0, the cluster can
-    /// go back to release 0.1.1.
+    /// The newest revision of format 2 to move to: 0 or 1. Default 1, which is format 2.1. It has the
+    /// self-describing encoding, application versions, divergence checks and clock bounds. While any member
+    /// sets 0, the cluster can go back to release 0.1.1.
     pub format_revision: u8,
-    /// Whether a new [application version](crate::StateMachine::application_version) waits for `Node::commit_version`, so that all
-    /// members can go back to the older program until then. Set it on all nodes. Off by default: the leader commits the version
-    /// once all members have declared it.
+    /// Whether a new [application version](crate::StateMachine::application_version) waits for
+    /// `Node::commit_version`, so that all members can go back to the older program until then. Set it on all
+    /// nodes. Off by default: the leader commits the version once all members have declared it.
     #[doc(alias("finalize", "preserve_downgrade_option"))]
     pub manual_version_commit: bool,
     /// The largest configuration that the messages and the storage can hold.
@@ -159,9 +161,9 @@ pub struct Config {
     #[doc(alias = "CommitTimeout")]
     pub piggyback_commits: bool,
 
-    /// Turns on leader leases for `Node::lease_read`, and states the most that this node's monotonic clock runs
-    /// fast or slow, in parts per million. At most 250,000. Default `None`: the node neither holds nor grants
-    /// a lease.
+    /// Turns on leader leases for `Node::lease_read`, and states the most that this node's monotonic clock
+    /// runs fast or slow, in parts per million. At most 250,000. Default `None`: the node neither holds nor
+    /// grants a lease.
     ///
     /// A lease needs this on the leader and on a majority of the voters. If a clock breaks its bound, lease
     /// reads can be stale; nothing else is affected. A larger bound shortens the lease and delays an election
@@ -170,8 +172,8 @@ pub struct Config {
     pub lease_drift_ppm: Option<u32>,
 
     /// A node is unhealthy when none of its pending writes becomes durable for this long. With
-    /// [`check_quorum`](Config::check_quorum), a leader also steps down. A voter that is behind and makes no progress for
-    /// this long counts as unavailable. It must be at least `election_timeout_max`. Default 3 s.
+    /// [`check_quorum`](Config::check_quorum), a leader also steps down. A voter that is behind and makes no
+    /// progress for this long counts as unavailable. It must be at least `election_timeout_max`. Default 3 s.
     pub disk_stall_max: Duration,
 
     /// How long a proposal waits to be committed and applied. Default 5 s.
@@ -179,15 +181,17 @@ pub struct Config {
     /// How long a read waits for confirmation and for this node to catch up. Default 5 s.
     pub read_timeout: Duration,
 
-    /// The largest encoded command, in bytes. `Node` lowers it to fit the transport and the storage. A `Typed`
-    /// command also passes if it fits in bincode, and takes at most eight times the limit with its names. Default 1 MiB.
+    /// The largest encoded command, in bytes. `Node` lowers it to fit the transport and the storage. A
+    /// `Typed` command also passes if it fits in bincode, and takes at most eight times the limit with its
+    /// names. Default 1 MiB.
     pub command_bytes_max: usize,
     /// The most pending proposals on this node; more are refused. Default 16,384.
     pub proposals_max: usize,
     /// The most pending reads on this node; more are refused. Default 16,384.
     pub reads_max: usize,
     /// The most bytes of pending commands; more are refused. A leader counts a command until it is both
-    /// committed and on its own disk. A pending `Typed` command is also kept as a value, which is not counted. Default 64 MiB.
+    /// committed and on its own disk. A pending `Typed` command is also kept as a value, which is not
+    /// counted. Default 64 MiB.
     pub uncommitted_bytes_max: usize,
 
     /// The most bytes of entries in one append, unless a single entry is larger. Default 256 KiB.
@@ -196,10 +200,11 @@ pub struct Config {
     pub inflight_messages_max: usize,
     /// The most bytes of entries or of a snapshot in flight to one follower. Default 8 MiB.
     ///
-    /// It also bounds this node's proposals that are in the log and not yet applied, but not below 1 MiB. Further ones wait on the node.
+    /// It also bounds this node's proposals that are in the log and not yet applied, but not below 1 MiB.
+    /// Further ones wait on the node.
     pub inflight_bytes_max: usize,
-    /// The most bytes in the cache of recent entries. Older entries are read from storage. A `Node` caches an entry
-    /// only until it is applied and, on a leader, replicated to all members. Default 16 MiB.
+    /// The most bytes in the cache of recent entries. Older entries are read from storage. A `Node` caches an
+    /// entry only until it is applied and, on a leader, replicated to all members. Default 16 MiB.
     pub tail_bytes_max: usize,
     /// The most bytes of entries in one apply batch, unless a single entry is larger. Default 1 MiB.
     pub apply_bytes_max: usize,
@@ -208,74 +213,81 @@ pub struct Config {
     /// the last snapshot if that is larger. Default 64 MiB.
     #[doc(alias = "log compaction")]
     pub snapshot_after_bytes: u64,
-    /// The node also takes a snapshot after this many entries, if they are larger than the last snapshot. The default,
-    /// `None`, is one for each 2 KiB of `snapshot_after_bytes`, and at least 32,768.
+    /// The node also takes a snapshot after this many entries, if they are larger than the last snapshot. The
+    /// default, `None`, is one for each 2 KiB of `snapshot_after_bytes`, and at least 32,768.
     pub snapshot_after_entries: Option<u64>,
     /// The most entries before the snapshot that stay in the log, for lagging followers. Default 10,000.
     ///
-    /// While a member lacks older entries, the nodes keep those too, up to an eighth of the state's size. A value below the default
-    /// turns that off, and so does setting `snapshot_keep_bytes`.
+    /// While a member lacks older entries, the nodes keep those too, up to an eighth of the state's size. A
+    /// value below the default turns that off, and so does setting `snapshot_keep_bytes`.
     pub snapshot_keep_entries: u64,
-    /// The most bytes of those entries. The default, `None`, is 2 KiB for each of `snapshot_keep_entries`, and at least
-    /// 16 MiB. Entries that were applied before a restart count only by number, until this many bytes follow them.
+    /// The most bytes of those entries. The default, `None`, is 2 KiB for each of `snapshot_keep_entries`,
+    /// and at least 16 MiB. Entries that were applied before a restart count only by number, until this many
+    /// bytes follow them.
     ///
-    /// The default also lets the log follow a small state on disk that [reports its size](crate::DiskStateMachine::size_bytes). The
-    /// node then compacts after that many bytes, or 4 MiB if that is more. It keeps the entries since the compaction before, and
-    /// on a leader those that a member lacks, up to the limits above.
+    /// The default also lets the log follow a small state on disk that
+    /// [reports its size](crate::DiskStateMachine::size_bytes). The node then compacts after that many bytes,
+    /// or 4 MiB if that is more. It keeps the entries since the compaction before, and on a leader those that
+    /// a member lacks, up to the limits above.
     #[doc(alias = "log retention")]
     pub snapshot_keep_bytes: Option<u64>,
-    /// The size in bytes of the files in which a large snapshot is stored. An interrupted download resumes after the
-    /// last complete one. Each costs two syncs, and that much memory while it is in use. Default 4 MiB.
+    /// The size in bytes of the files in which a large snapshot is stored. An interrupted download resumes
+    /// after the last complete one. Each costs two syncs, and that much memory while it is in use. Default 4
+    /// MiB.
     pub snapshot_part_bytes: usize,
     /// The size of a snapshot chunk, in bytes. Default 256 KiB.
     pub snapshot_chunk_bytes: usize,
-    /// The largest snapshot to accept from a leader, in bytes. It does not limit a snapshot that is streamed to an
-    /// on-disk state machine. Default 4 GiB.
+    /// The largest snapshot to accept from a leader, in bytes. It does not limit a snapshot that is streamed
+    /// to an on-disk state machine. Default 4 GiB.
     pub snapshot_bytes_max: u64,
 
-    /// Whether `apply` runs on a thread of Tokio's blocking pool, so that a slow batch delays neither heartbeats nor
-    /// timeouts. It costs two thread switches for each batch. Off by default; always on for an on-disk state machine.
+    /// Whether `apply` runs on a thread of Tokio's blocking pool, so that a slow batch delays neither
+    /// heartbeats nor timeouts. It costs two thread switches for each batch. Off by default; always on for an
+    /// on-disk state machine.
     ///
     /// Without it, a slow batch delays the heartbeats of all groups only on a runtime with one thread.
     pub apply_on_thread: bool,
-    /// Whether snapshots and restores run on Tokio's blocking pool. On by default. Turn it off only in a simulation,
-    /// which a second thread would keep from replaying. It is always off under `quorate_sim::driver`.
+    /// Whether snapshots and restores run on Tokio's blocking pool. On by default. Turn it off only in a
+    /// simulation, which a second thread would keep from replaying. It is always off under
+    /// `quorate_sim::driver`.
     pub snapshot_on_thread: bool,
-    /// For simulations: the wall clock at the node's start, from which Tokio's clock then counts. The default, `None`,
-    /// reads the system's clock, or the simulated one under `quorate_sim::driver`.
+    /// For simulations: the wall clock at the node's start, from which Tokio's clock then counts. The
+    /// default, `None`, reads the system's clock, or the simulated one under `quorate_sim::driver`.
     pub start_time: Option<SystemTime>,
-    /// How far the leader's wall clock may be ahead of a majority of the voters' clocks. Beyond that, it stamps
-    /// commands with the majority's time. Default 5 s.
+    /// How far the leader's wall clock may be ahead of a majority of the voters' clocks. Beyond that, it
+    /// stamps commands with the majority's time. Default 5 s.
     pub clock_skew_max: Duration,
     /// The shortest time between the leader's comparisons of the replicas'
-    /// [digests](crate::StateMachine::state_digest). It makes none while the state is unchanged, and waits at least 200
-    /// times as long as a digest takes. `None` turns them off. Default 2 s.
+    /// [digests](crate::StateMachine::state_digest). It makes none while the state is unchanged, and waits at
+    /// least 200 times as long as a digest takes. `None` turns them off. Default 2 s.
     #[doc(alias("corruption check", "consistency check"))]
     pub divergence_check_interval: Option<Duration>,
-    /// Whether a replica is [quarantined and rebuilt](crate::manual::repair) if a majority contradicts its digest, or if its
-    /// state machine reports corruption. Set it on all nodes. Off by default.
+    /// Whether a replica is [quarantined and rebuilt](crate::manual::repair) if a majority contradicts its
+    /// digest, or if its state machine reports corruption. Set it on all nodes. Off by default.
     pub quarantine: bool,
-    /// The shortest pause between two passes of the scrub, which rereads a `Log`, its snapshots and an on-disk state machine
-    /// at about 4 MiB/s. The pause is at least nine times as long as the last pass. `None` turns it off. Default 60 s.
+    /// The shortest pause between two passes of the scrub, which rereads a `Log`, its snapshots and an
+    /// on-disk state machine at about 4 MiB/s. The pause is at least nine times as long as the last pass.
+    /// `None` turns it off. Default 60 s.
     pub scrub_interval: Option<Duration>,
-    /// After this long without a call, a group stops its heartbeats and election timers until the next one. For nodes
-    /// with many groups; set it on all of them. It needs format 2, and rules out a [`seed`](Config::seed()). Default `None`.
+    /// After this long without a call, a group stops its heartbeats and election timers until the next one.
+    /// For nodes with many groups; set it on all of them. It needs format 2, and rules out a
+    /// [`seed`](Config::seed()). Default `None`.
     ///
     /// `TransportGroups` then sends one heartbeat to each peer for all groups, and wakes the
     /// groups if a peer fails. On other links, a failed leader is noticed at the next call.
     #[doc(alias("quiesce", "hibernate"))]
     pub sleep_after: Option<Duration>,
-    /// How long a session that this node opens lasts without a command. A retry must come within this time. Default
-    /// 5 minutes.
+    /// How long a session that this node opens lasts without a command. A retry must come within this time.
+    /// Default 5 minutes.
     pub session_timeout: Duration,
     /// This node opens no session while the cluster has this many, unless it can evict an idle one of a
     /// `client::Client`. Each keeps its last response on all nodes. Default 16,384.
     pub sessions_max: usize,
-    /// How many bytes of responses above 512 bytes the sessions of `client::Client`s keep. The oldest are dropped first,
-    /// and a retry of such a command fails with `ResponseLost`. Default 16 MiB.
+    /// How many bytes of responses above 512 bytes the sessions of `client::Client`s keep. The oldest are
+    /// dropped first, and a retry of such a command fails with `ResponseLost`. Default 16 MiB.
     pub session_bytes_max: usize,
-    /// How many bytes of the change feed's latest events this node keeps for subscribers. Each event counts 128 bytes
-    /// more than its size. Default 16 MiB.
+    /// How many bytes of the change feed's latest events this node keeps for subscribers. Each event counts
+    /// 128 bytes more than its size. Default 16 MiB.
     pub feed_bytes_max: usize,
 }
 
@@ -411,7 +423,8 @@ impl Config {
         self.snapshot_keep_bytes.unwrap_or(self.snapshot_keep_entries.saturating_mul(2 << 10).max(16 << 20))
     }
 
-    /// Whether the user has bounded the log more tightly than the defaults do. It then keeps no further entries for a member.
+    /// Whether the user has bounded the log more tightly than the defaults do. It then keeps no further
+    /// entries for a member.
     pub(crate) fn limits_retention(&self) -> bool {
         self.snapshot_keep_bytes.is_some() || self.snapshot_keep_entries < KEEP_ENTRIES_DEFAULT
     }
@@ -455,9 +468,9 @@ impl Config {
     /// Lists the initial voters, for a transport that already knows their addresses. It has an effect only on
     /// an empty storage, and may stay in the config for restarts and after a lost disk.
     ///
-    /// Superseded by [`Config::seed()`] and [`Config::members`]. Unlike them, it lets a majority form the cluster. So if most listed nodes are empty and
-    /// reach no node with data, they form a second, empty cluster. Set
-    /// [`bootstrap_requires_all`](Config::bootstrap_requires_all) to rule that out.
+    /// Superseded by [`Config::seed()`] and [`Config::members`]. Unlike them, it lets a majority form the
+    /// cluster. So if most listed nodes are empty and reach no node with data, they form a second, empty
+    /// cluster. Set [`bootstrap_requires_all`](Config::bootstrap_requires_all) to rule that out.
     ///
     /// In format 1, which includes [`Raft`](crate::Raft), start a node with a lost disk without a list.
     #[deprecated(since = "TBD", note = "use `seed` or `members`")]

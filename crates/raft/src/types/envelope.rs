@@ -10,8 +10,8 @@ use crate::types::identity::Instance;
 use crate::types::membership::{Configuration, Report};
 use crate::types::message::Message;
 
-/// A message between two [`Engine`](crate::engine::Engine)s: a Raft [`Message`] or a cluster management message,
-/// with the sender's cluster identity.
+/// A message between two [`Engine`](crate::engine::Engine)s: a Raft [`Message`] or a cluster management
+/// message, with the sender's cluster identity.
 ///
 /// Convert it with [`wire::encode_envelope`](crate::wire::encode_envelope) and
 /// [`wire::decode_envelope`](crate::wire::decode_envelope).
@@ -108,7 +108,8 @@ pub(crate) struct ControlMessage {
     pub(crate) control: Control,
 }
 
-/// All but `Hello`, `Query`, `Report`, `Repair` and `StopCheck` are valid only in the term in which they were sent.
+/// All but `Hello`, `Query`, `Report`, `Repair` and `StopCheck` are valid only in the term in which they were
+/// sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Control {
     Hello(Hello),
@@ -135,8 +136,8 @@ pub(crate) enum Control {
     Duplicate(NodeId),
     /// Asks a sleeping leader for heartbeats.
     Wake,
-    /// Tells the transfer's target to start an election (Ongaro's thesis, section 3.10), if its log still ends
-    /// at this index.
+    /// Tells the transfer's target to start an election (Ongaro's thesis, section 3.10), if its log still
+    /// ends at this index.
     TimeoutNow(Index),
     /// A `ReadIndex` that the leader may answer from its lease.
     LeaseRead {
@@ -160,8 +161,8 @@ pub(crate) enum Control {
         is_reply: bool,
         bytes: Bytes,
     },
-    /// Replaces `Payload::Forwarded` if some commands are unfit. The leader has appended the others from index `first` on, unless
-    /// that is `None`.
+    /// Replaces `Payload::Forwarded` if some commands are unfit. The leader has appended the others from
+    /// index `first` on, unless that is `None`.
     PartlyForwarded {
         boot: BootId,
         sequence: u64,
@@ -176,12 +177,13 @@ pub(crate) enum Control {
 /// [`Hello::FORMAT_TRANSCODING`]. `boot` is the proposer's.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Transcoding {
-    /// From a leader, which has appended none of this forward: one of the `oldest` members must transcode it first. If there are
-    /// none, the leader cannot tell yet which members those are.
+    /// From a leader, which has appended none of this forward: one of the `oldest` members must transcode it
+    /// first. If there are none, the leader cannot tell yet which members those are.
     Returned { boot: BootId, sequence: u64, oldest: Vec<NodeId>, commands: Vec<Bytes> },
     /// It is valid in any term. Only a program with a lower application version than `version` replies.
     Request { boot: BootId, number: u64, version: u32, commands: Vec<Bytes> },
-    /// It is valid in any term. It has the results of the first commands, or the reasons why the sender refuses them.
+    /// It is valid in any term. It has the results of the first commands, or the reasons why the sender
+    /// refuses them.
     Reply { boot: BootId, number: u64, version: u32, results: Vec<Result<Transcoded, String>> },
     /// Replaces `Payload::Forward` for transcoded commands.
     Forward { boot: BootId, sequence: u64, transcoder: Program, commands: Vec<Bytes> },
@@ -236,7 +238,8 @@ pub(crate) struct Unfit {
 pub(crate) enum StopCheck {
     /// The sender asks whether the voters could do without it. With `reserves`, it also implies `Absent`.
     Request { reserves: bool },
-    /// To all voters: the sender is ready, and has just synced its log up to `last`. `version` is that of its configuration.
+    /// To all voters: the sender is ready, and has just synced its log up to `last`. `version` is that of its
+    /// configuration.
     Ready { origin: NodeId, leader: NodeId, version: Index, commit: Index, last: Index, applied: Index },
     /// To a leader, for each heartbeat: the sender may stop, or its disk has stalled.
     Absent,
@@ -255,7 +258,8 @@ pub(crate) enum Obstacle {
     Stopping = 3,
 }
 
-/// Sent only after damage or divergence, and repeated while that lasts. Release 0.1.2 drops them as undecodable.
+/// Sent only after damage or divergence, and repeated while that lasts. Release 0.1.2 drops them as
+/// undecodable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Repair {
     /// From a leader: a quorum has another digest than the receiver at this index.
@@ -268,9 +272,11 @@ pub(crate) enum Repair {
     LogDamaged(BootId),
     /// The leader's answer that there is.
     Confirmed(BootId),
-    /// Any member's answer that too many voters have lost or damaged logs. It counts only while the receiver stays unrepaired.
+    /// Any member's answer that too many voters have lost or damaged logs. It counts only while the receiver
+    /// stays unrepaired.
     MajorityLost(BootId),
-    /// What a leader of release 0.1.3 sends for [`Dispute::Open`]. It makes a follower of that release unhealthy.
+    /// What a leader of release 0.1.3 sends for [`Dispute::Open`]. It makes a follower of that release
+    /// unhealthy.
     Disputed,
 }
 
@@ -279,7 +285,8 @@ pub(crate) enum Repair {
 pub(crate) enum Dispute {
     /// From a leader: some replicas differ, and no quorum has the same state.
     Open,
-    /// From a leader whose state is kept: the receiver is to back up its own, once for the resolution with this number.
+    /// From a leader whose state is kept: the receiver is to back up its own, once for the resolution with
+    /// this number.
     BackUp(u64),
     /// The answer that the backup is durable.
     BackedUp(u64),
@@ -291,7 +298,8 @@ pub(crate) enum Dispute {
     Resolved,
 }
 
-/// The messages by which a node that has started with data has its state compared. Release 0.1.2 ignores them.
+/// The messages by which a node that has started with data has its state compared. Release 0.1.2 ignores
+/// them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Comparison {
     /// The sender wants a verdict. It has the index of the last digest that its process gave, or zero.
@@ -300,8 +308,8 @@ pub(crate) enum Comparison {
     Passed(Index),
     /// The same, but the other digests differ and are of other application versions.
     Unmatched(Index),
-    /// From a leader: its round at this index is still open. The receiver answers, or repeats its answer. With zero,
-    /// the leader has only received the request.
+    /// From a leader: its round at this index is still open. The receiver answers, or repeats its answer.
+    /// With zero, the leader has only received the request.
     Running(Index),
     /// From a leader: a quorum has this digest at this index. The tag is that of one of them.
     Agreed(Index, (u32, u64)),
@@ -329,9 +337,11 @@ pub(crate) struct Hello {
 
 impl Hello {
     pub(crate) const FORMAT_2_1: u8 = 3;
-    /// Format 2.1, and the sender also exchanges [`Control::Vocabulary`]. Earlier releases take it for format 2.1.
+    /// Format 2.1, and the sender also exchanges [`Control::Vocabulary`]. Earlier releases take it for format
+    /// 2.1.
     pub(crate) const FORMAT_VOCABULARY: u8 = 4;
-    /// The same, and the sender also takes part in [`Transcoding`]. Release 0.1.4 takes it for the previous format.
+    /// The same, and the sender also takes part in [`Transcoding`]. Release 0.1.4 takes it for the previous
+    /// format.
     pub(crate) const FORMAT_TRANSCODING: u8 = 5;
 }
 

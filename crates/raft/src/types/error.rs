@@ -73,15 +73,15 @@ pub enum ProposeError {
     /// Not committed: the cluster's format or the state machine lacks what the request needs.
     #[error("not committed: {0}")]
     Unsupported(&'static str),
-    /// Unknown: the session has expired, was closed or never existed. This attempt was not applied, but an earlier one
-    /// may have been.
+    /// Unknown: the session has expired, was closed or never existed. This attempt was not applied, but an
+    /// earlier one may have been.
     #[error(
         "outcome unknown: the session has expired or was closed, and an earlier attempt may have taken effect; check, \
          then open a new session"
     )]
     SessionExpired,
-    /// Unknown: the session has applied a later command. This attempt was not applied, but an earlier one may have
-    /// been.
+    /// Unknown: the session has applied a later command. This attempt was not applied, but an earlier one may
+    /// have been.
     #[error(
         "outcome unknown: the session has already applied command {latest}, and no longer knows about {sequence}; \
          send a session's commands one at a time"
@@ -100,7 +100,8 @@ pub enum ProposeError {
          session_bytes_max"
     )]
     ResponseLost,
-    /// Not committed: the command [needs a version](crate::StateMachine::required_version) that the cluster has not committed.
+    /// Not committed: the command [needs a version](crate::StateMachine::required_version) that the cluster
+    /// has not committed.
     #[error(
         "not committed: the command needs application version {required}, but the cluster has {current}; {}",
         version_remedy(*required, *is_manual)
@@ -111,12 +112,13 @@ pub enum ProposeError {
         required: u32,
         /// The version that the cluster has committed.
         current: u32,
-        /// Whether the node that refused the command has [`manual_version_commit`](crate::Config::manual_version_commit).
+        /// Whether the node that refused the command has
+        /// [`manual_version_commit`](crate::Config::manual_version_commit).
         is_manual: bool,
     },
-    /// Not committed: some members could not decode the command, for example because their program lacks its variant. The command
-    /// can succeed once those members are upgraded.
-    /// See [changing the state machine](crate::manual::changing_the_state_machine).
+    /// Not committed: some members could not decode the command, for example because their program lacks its
+    /// variant. The command can succeed once those members are upgraded. See
+    /// [changing the state machine](crate::manual::changing_the_state_machine).
     #[error(
         "not committed: the members {} cannot decode the command, because {reason}; run the same program on all members first",
         members.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
@@ -203,8 +205,8 @@ pub enum ReadError {
     /// This node is too far behind the leader to answer within `read_timeout`.
     #[error("read refused: this node is still catching up with the leader; retry later or on another node")]
     CatchingUp,
-    /// For [`Node::backup`](crate::Node::backup) only: the state machine returned an error or panicked while it wrote
-    /// its snapshot. The node runs on, and logs the cause.
+    /// For [`Node::backup`](crate::Node::backup) only: the state machine returned an error or panicked while
+    /// it wrote its snapshot. The node runs on, and logs the cause.
     #[error("no backup was made: the state cannot be encoded; the node's log names the cause")]
     Unencodable,
     /// This node is [quarantined](crate::manual::repair).

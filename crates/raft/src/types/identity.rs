@@ -55,8 +55,8 @@ pub(crate) struct Identity {
     pub(crate) lease_ms: u32,
     /// A restore has begun. Unless there is a log, it was interrupted.
     pub(crate) restored: bool,
-    /// The last program with a strict schema that has read the store's data at the cluster's version: 24 bits, zero if there is
-    /// none, or `ANY_PROGRAM`.
+    /// The last program with a strict schema that has read the store's data at the cluster's version: 24
+    /// bits, zero if there is none, or `ANY_PROGRAM`.
     pub(crate) program: u32,
     /// The named cluster ID under which the node has known a leader.
     pub(crate) name: Option<ClusterId>,

@@ -1,4 +1,5 @@
-//! A map for the few nodes of a group. A `BTreeMap` reserves room for eleven values, and is slower to iterate.
+//! A map for the few nodes of a group. A `BTreeMap` reserves room for eleven values, and is slower to
+//! iterate.
 
 use std::collections::BTreeMap;
 

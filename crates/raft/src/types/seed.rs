@@ -1,4 +1,5 @@
-//! A cluster that forms from one name, and manages its own members. [Deployment](crate::manual::deployment) is the guide.
+//! A cluster that forms from one name, and manages its own members. [Deployment](crate::manual::deployment)
+//! is the guide.
 
 mod config;
 mod decision;

@@ -4,14 +4,16 @@ use std::fmt;
 
 use quorate_core::text::pad;
 
-/// Identifies a replicated client session (Ongaro's thesis, section 6.3). It is valid on any node of the cluster.
+/// Identifies a replicated client session (Ongaro's thesis, section 6.3). It is valid on any node of the
+/// cluster.
 ///
 /// It converts to and from `u128` and text, so that a remote client can keep it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct SessionId(u128);
 
 impl SessionId {
-    /// Bits 40 to 63 of the ID of a session that may be evicted. Its client may have exited, and can replace it.
+    /// Bits 40 to 63 of the ID of a session that may be evicted. Its client may have exited, and can replace
+    /// it.
     pub(crate) const EVICTABLE: u128 = 0xc1_1e47 << 40;
 
     pub(crate) fn is_evictable(self) -> bool {

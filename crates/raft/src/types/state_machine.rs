@@ -97,15 +97,15 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Return [`RestoreError`] for an unreadable snapshot. The node then stops.
     fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError>;
 
-    /// Like [`apply`](StateMachine::apply), with the index and time of each command. `Node` calls this method, whose
-    /// default calls `apply`.
+    /// Like [`apply`](StateMachine::apply), with the index and time of each command. `Node` calls this
+    /// method, whose default calls `apply`.
     fn apply_with(&mut self, batch: Vec<Self::Command>, context: &[ApplyContext]) -> Vec<Self::Response> {
         let _ = context;
         self.apply(batch)
     }
 
-    /// Whether the leader stamps each command with its time, which adds 25 bytes. The default is `false`. Called
-    /// once.
+    /// Whether the leader stamps each command with its time, which adds 25 bytes. The default is `false`.
+    /// Called once.
     fn uses_time(&self) -> bool {
         false
     }
@@ -116,8 +116,8 @@ pub trait StateMachine: Send + Sync + 'static {
         self.snapshot().into()
     }
 
-    /// Like [`restore`](StateMachine::restore), from a buffered stream. `Node` calls this method, whose default reads
-    /// the snapshot into memory and calls `restore`.
+    /// Like [`restore`](StateMachine::restore), from a buffered stream. `Node` calls this method, whose
+    /// default reads the snapshot into memory and calls `restore`.
     ///
     /// # Errors
     ///
@@ -134,15 +134,16 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
-    /// The version of this program's commands and state. The cluster commits the lowest of its members' versions, which
-    /// `apply` reads as [`ApplyContext::application_version`]. The default is 0. Called once.
+    /// The version of this program's commands and state. The cluster commits the lowest of its members'
+    /// versions, which `apply` reads as [`ApplyContext::application_version`]. The default is 0. Called once.
     ///
     /// See [changing the state machine](crate::manual::changing_the_state_machine) for how to use it.
     fn application_version(&self) -> u32 {
         0
     }
 
-    /// Whether a client's credential must allow administration to propose `command`. By default, writing is enough.
+    /// Whether a client's credential must allow administration to propose `command`. By default, writing is
+    /// enough.
     fn is_administrative(command: &Self::Command) -> bool
     where
         Self: Sized,
@@ -151,8 +152,8 @@ pub trait StateMachine: Send + Sync + 'static {
         false
     }
 
-    /// The lowest [`application_version`](StateMachine::application_version) that can apply `command`. A proposal is
-    /// refused until the cluster has that version. The default is 0.
+    /// The lowest [`application_version`](StateMachine::application_version) that can apply `command`. A
+    /// proposal is refused until the cluster has that version. The default is 0.
     fn required_version(command: &Self::Command) -> u32
     where
         Self: Sized,
@@ -161,17 +162,17 @@ pub trait StateMachine: Send + Sync + 'static {
         0
     }
 
-    /// Converts the state when the cluster's version rises through `versions`. All nodes call it at the same log
-    /// entry, so it must be deterministic. A new cluster rises from version 0. The default does nothing.
+    /// Converts the state when the cluster's version rises through `versions`. All nodes call it at the same
+    /// log entry, so it must be deterministic. A new cluster rises from version 0. The default does nothing.
     fn migrate(&mut self, versions: RangeInclusive<u32>, context: &ApplyContext) {
         let _ = (versions, context);
     }
 
-    /// Runs [`migrate`](StateMachine::migrate) on a copy. `Node` calls it before it declares a new version, and does not declare
-    /// that after an error or a panic.
+    /// Runs [`migrate`](StateMachine::migrate) on a copy. `Node` calls it before it declares a new version,
+    /// and does not declare that after an error or a panic.
     ///
-    /// With the default, `None`, the node takes a snapshot in memory, migrates the state itself and restores the snapshot. Override
-    /// it if the state is too large for that.
+    /// With the default, `None`, the node takes a snapshot in memory, migrates the state itself and restores
+    /// the snapshot. Override it if the state is too large for that.
     fn try_migrate(
         &self,
         versions: RangeInclusive<u32>,
@@ -181,19 +182,20 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
-    /// What happens to stored fields that a `Typed` command lacks. Return [`Schema::exact`]; the default is lenient. Called once.
+    /// What happens to stored fields that a `Typed` command lacks. Return [`Schema::exact`]; the default is
+    /// lenient. Called once.
     fn schema(&self) -> Schema {
         Schema::lenient()
     }
 
-    /// A hash of the state, by which the leader finds replicas that differ. Equal states must have equal digests in all
-    /// processes. Applies wait for it. The default, `None`, turns the check off.
+    /// A hash of the state, by which the leader finds replicas that differ. Equal states must have equal
+    /// digests in all processes. Applies wait for it. The default, `None`, turns the check off.
     fn state_digest(&self) -> Option<u64> {
         None
     }
 
-    /// Replaces [`snapshot_writer`](StateMachine::snapshot_writer) in format 2.1. Overridden for `SerdeStateMachine`
-    /// only.
+    /// Replaces [`snapshot_writer`](StateMachine::snapshot_writer) in format 2.1. Overridden for
+    /// `SerdeStateMachine` only.
     #[doc(hidden)]
     fn self_describing_snapshot(&self) -> SnapshotWriter {
         self.snapshot_writer()
@@ -211,7 +213,8 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
-    /// The application version of the program's types, if the node declares a lower one. Overridden by `quorate-sharded` only.
+    /// The application version of the program's types, if the node declares a lower one. Overridden by
+    /// `quorate-sharded` only.
     #[doc(hidden)]
     fn program_version(&self) -> u32 {
         self.application_version()
@@ -254,8 +257,8 @@ pub trait Command: Send + Sized + 'static {
 
     /// Decodes a committed command. Override it to save a copy if the command keeps no slice of `bytes`.
     ///
-    /// The default calls [`decode`](Command::decode) on a copy, so that a command does not retain a whole message.
-    /// The proposing node also runs `decode` once, to check the encoding.
+    /// The default calls [`decode`](Command::decode) on a copy, so that a command does not retain a whole
+    /// message. The proposing node also runs `decode` once, to check the encoding.
     ///
     /// # Errors
     ///
@@ -295,12 +298,14 @@ pub trait Command: Send + Sized + 'static {
     #[doc(hidden)]
     const IS_BINCODE: Option<fn(&[u8]) -> bool> = None;
 
-    /// Whether `apply` keeps no slice of a command. It is then decoded with [`decode`](Command::decode), without a copy.
+    /// Whether `apply` keeps no slice of a command. It is then decoded with [`decode`](Command::decode),
+    /// without a copy.
     #[doc(hidden)]
     const IS_SHORT_LIVED: bool = false;
 
-    /// Whether commands and responses decode to exactly what was encoded. A server then logs a client's bytes without encoding the
-    /// command again, and a client in the same process gets the response itself. The state machine must use time.
+    /// Whether commands and responses decode to exactly what was encoded. A server then logs a client's bytes
+    /// without encoding the command again, and a client in the same process gets the response itself. The
+    /// state machine must use time.
     #[doc(hidden)]
     const IS_CANONICAL: bool = false;
 }

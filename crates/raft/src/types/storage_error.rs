@@ -8,8 +8,8 @@ use quorate_core::Outcome;
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum StorageError {
-    /// The stored data is corrupt, inconsistent or from a newer release. Nothing was changed. After corruption, start
-    /// the node with an empty directory, not with an old copy; see
+    /// The stored data is corrupt, inconsistent or from a newer release. Nothing was changed. After
+    /// corruption, start the node with an empty directory, not with an old copy; see
     /// [replacing a disk](crate::manual::operations#replace-a-disk).
     #[doc(alias = "corruption")]
     #[error(
@@ -32,13 +32,15 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// A [`Damaged`](Self::Damaged) error for data that fails its checksum, or is truncated or missing. A node may
-    /// [repair](crate::manual::repair) that. Do not use it for a newer format, a wrong path or an I/O error.
+    /// A [`Damaged`](Self::Damaged) error for data that fails its checksum, or is truncated or missing. A
+    /// node may [repair](crate::manual::repair) that. Do not use it for a newer format, a wrong path or an
+    /// I/O error.
     pub fn corruption(what: impl fmt::Display) -> Self {
         Self::Damaged(format!("{CORRUPTION}{what}"))
     }
 
-    /// Whether stored data is known to be corrupt or lost, unlike a newer format, a stray file or an I/O error.
+    /// Whether stored data is known to be corrupt or lost, unlike a newer format, a stray file or an I/O
+    /// error.
     pub fn is_corruption(&self) -> bool {
         self.corrupt_data().is_some()
     }
@@ -60,5 +62,6 @@ impl StorageError {
 
 quorate_core::impl_has_outcome!(StorageError);
 
-/// Marks the text of an error. Released programs match on the variants, so corruption cannot have one of its own.
+/// Marks the text of an error. Released programs match on the variants, so corruption cannot have one of its
+/// own.
 pub(crate) const CORRUPTION: &str = "corruption: ";

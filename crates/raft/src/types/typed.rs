@@ -11,15 +11,15 @@ use crate::types::state_machine::{Command, CommandError, ResponseCodec, Transcod
 /// A [`Command`] for a serde type.
 ///
 /// A node stores it with the names of its fields and variants, so the type may gain both later; see
-/// [changing the state machine](crate::manual::changing_the_state_machine). `Node::propose` refuses a value that
-/// does not decode from its own encoding, or that is nested more than 512 levels deep.
+/// [changing the state machine](crate::manual::changing_the_state_machine). `Node::propose` refuses a value
+/// that does not decode from its own encoding, or that is nested more than 512 levels deep.
 ///
-/// The variants of an `untagged` enum must be distinct, or serde reads a later one as an earlier one. An exact schema refuses such a
-/// command only if a field is lost.
+/// The variants of an `untagged` enum must be distinct, or serde reads a later one as an earlier one. An
+/// exact schema refuses such a command only if a field is lost.
 ///
-/// A cluster that has not reached format 2.1 stores the output of [`encode`](Command::encode), which is bincode. That
-/// has no names, and cannot express serde's `skip_serializing_if`, `flatten`, `tag` and `untagged`.
-/// [`decode`](Command::decode) reads both encodings.
+/// A cluster that has not reached format 2.1 stores the output of [`encode`](Command::encode), which is
+/// bincode. That has no names, and cannot express serde's `skip_serializing_if`, `flatten`, `tag` and
+/// `untagged`. [`decode`](Command::decode) reads both encodings.
 ///
 /// ```
 /// use quorate_raft::state_machine::{Command, Typed};

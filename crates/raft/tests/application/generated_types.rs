@@ -1,7 +1,8 @@
-//! Generates pairs of types, and carries each pair through a restart or a new disk, a mixed cluster and a rollback.
+//! Generates pairs of types, and carries each pair through a restart or a new disk, a mixed cluster and a
+//! rollback.
 //!
-//! Under an exact schema each result must be right or a clear refusal, and no legal change may be refused. The types are described at
-//! run time, and their serde code does what a derived one would.
+//! Under an exact schema each result must be right or a clear refusal, and no legal change may be refused.
+//! The types are described at run time, and their serde code does what a derived one would.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -312,7 +313,8 @@ async fn run<const VERSION: u32>(case: &Case) -> End {
     canary.shutdown().await;
     match running(group.launch(3, State::<OLD, 0>::default(), |_| {}).await).await {
         Ok(old) => {
-            // Nothing tells a rollback from an upgrade that adds a field, if neither a version nor a declaration records the removal.
+            // Nothing tells a rollback from an upgrade that adds a field, if neither a version nor a
+            // declaration records the removal.
             if case.is_versioned || case.lost_names().is_empty() {
                 assert_eq!(old.read(|state| state.0.clone()).await.unwrap(), expected);
             }

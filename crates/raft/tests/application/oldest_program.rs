@@ -1,4 +1,5 @@
-//! While members run different application versions, the cluster applies each command as the oldest program reads it.
+//! While members run different application versions, the cluster applies each command as the oldest program
+//! reads it.
 
 mod changes;
 mod deploys;

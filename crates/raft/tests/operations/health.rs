@@ -74,7 +74,8 @@ impl SeededGroup {
         }
     }
 
-    /// Makes one proposal, and lets time pass. A stalled disk's thread keeps a paused clock from advancing by itself.
+    /// Makes one proposal, and lets time pass. A stalled disk's thread keeps a paused clock from advancing by
+    /// itself.
     async fn write_and_wait(&self, seconds: u32) {
         let node = self.nodes[&1].clone();
         tokio::spawn(async move { node.propose("").await });

@@ -22,7 +22,8 @@ fn distant() -> Faults {
     faults
 }
 
-/// Restarts a follower that needs the snapshot. Returns how long it took, and the bytes sent for each of the snapshot.
+/// Restarts a follower that needs the snapshot. Returns how long it took, and the bytes sent for each of the
+/// snapshot.
 async fn catch_up(mut fleet: Fleet, faults: Faults) -> (Duration, f64) {
     fleet.start(1..=3).await;
     fleet.all_hold(0).await;

@@ -12,7 +12,8 @@ use tokio::time::{advance, sleep, timeout};
 
 use super::SECOND;
 
-/// Counts commands. The digest of a state that has any waits for the lock. From version 2 on, it has another form.
+/// Counts commands. The digest of a state that has any waits for the lock. From version 2 on, it has another
+/// form.
 struct Counter(u64, Option<Arc<Mutex<()>>>, u32);
 
 impl StateMachine for Counter {

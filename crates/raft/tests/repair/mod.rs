@@ -37,7 +37,8 @@ struct Hosts {
     has_autopilot: bool,
     has_second_group: bool,
     check_interval: Option<Duration>,
-    /// Whether a config names no other node, as in a cluster that grew from one, or behind a name of running processes.
+    /// Whether a config names no other node, as in a cluster that grew from one, or behind a name of running
+    /// processes.
     lists_no_peer: Cell<bool>,
 }
 

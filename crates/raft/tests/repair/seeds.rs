@@ -1,4 +1,5 @@
-//! Each kind of damage to each kind of file, on one to three nodes, under load and with crashes during the repair.
+//! Each kind of damage to each kind of file, on one to three nodes, under load and with crashes during the
+//! repair.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -133,7 +134,8 @@ fn damage(disk: &SimulatedDisk, kind: usize, rng: &mut Rng) {
 struct History(Rc<RefCell<[BTreeMap<usize, u64>; 2]>>);
 
 impl History {
-    /// Kinds 0 and 1 append, 2 is a linearizable read and 3 a local one. No answer may contradict an earlier one.
+    /// Kinds 0 and 1 append, 2 is a linearizable read and 3 a local one. No answer may contradict an earlier
+    /// one.
     fn call(&self, cluster: &Cluster, rng: &mut Rng, kind: usize) -> impl Future<Output = ()> + use<> {
         let (nodes, value, known) = (nodes(cluster, rng.range(1..4)), rng.next_u64(), self.0.clone());
         async move {

@@ -1,8 +1,8 @@
 //! Simulates a service with ten workers and a bounded queue, and its clients, in 1 ms steps.
 //!
-//! A call takes 10 ms, so capacity is 1,000 calls per second. Clients time out after 500 ms and retry timeouts and
-//! rejections up to three times with backoff. The service keeps working on abandoned requests. That is enough for a
-//! metastable failure, which persists after its trigger ends.
+//! A call takes 10 ms, so capacity is 1,000 calls per second. Clients time out after 500 ms and retry
+//! timeouts and rejections up to three times with backoff. The service keeps working on abandoned requests.
+//! That is enough for a metastable failure, which persists after its trigger ends.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -58,7 +58,8 @@ enum Trouble {
 pub(crate) struct Report {
     lines: Vec<String>,
     drawings: Vec<(&'static str, String)>,
-    /// Goodput during overload, in percent of capacity: unprotected, shedding, adaptive limit, shedding with budget.
+    /// Goodput during overload, in percent of capacity: unprotected, shedding, adaptive limit, shedding with
+    /// budget.
     pub(crate) overloaded: [u64; 4],
     /// Seconds to recover after the outage, if at all: unprotected, budget, shedding with budget.
     pub(crate) back_after: [Option<usize>; 3],

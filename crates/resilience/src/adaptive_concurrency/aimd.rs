@@ -9,8 +9,8 @@ use crate::rate::Rate;
 /// Additive increase, multiplicative decrease (Chiu and Jain, 1989), for an
 /// [`AdaptiveLimiter`](crate::AdaptiveLimiter).
 ///
-/// A success raises the limit by one and a drop scales it down. Use it when failures are the only reliable overload
-/// signal.
+/// A success raises the limit by one and a drop scales it down. Use it when failures are the only reliable
+/// overload signal.
 ///
 /// ```
 /// use quorate_resilience::adaptive_concurrency::{Aimd, AimdConfig, LimitLaw, LimitSample};

@@ -6,12 +6,13 @@ use super::{LimitLaw, LimitSample};
 use crate::error::ConfigError;
 use crate::rate::Rate;
 
-/// The Gradient2 algorithm of Netflix's concurrency-limits, for an [`AdaptiveLimiter`](crate::AdaptiveLimiter).
+/// The Gradient2 algorithm of Netflix's concurrency-limits, for an
+/// [`AdaptiveLimiter`](crate::AdaptiveLimiter).
 ///
 /// It shrinks the limit in proportion to how far a call's latency exceeds the long-term average.
 ///
-/// Unlike the original, it treats a drop as the steepest gradient and excludes it from the average. Otherwise uniform
-/// timeouts would become the average, and the limit would keep growing.
+/// Unlike the original, it treats a drop as the steepest gradient and excludes it from the average. Otherwise
+/// uniform timeouts would become the average, and the limit would keep growing.
 ///
 /// ```
 /// use quorate_resilience::adaptive_concurrency::{Gradient, GradientConfig};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-/// A concurrency-limit algorithm for an [`AdaptiveLimiter`](crate::AdaptiveLimiter). Implementations need no clock or
-/// lock.
+/// A concurrency-limit algorithm for an [`AdaptiveLimiter`](crate::AdaptiveLimiter). Implementations need no
+/// clock or lock.
 #[doc(alias("limit algorithm"))]
 pub trait LimitLaw {
     /// Returns the current limit. Zero is treated as one.

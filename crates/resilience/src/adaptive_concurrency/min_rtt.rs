@@ -9,17 +9,18 @@ use crate::clock::step::SKEW_TOLERANCE_NANOS;
 use crate::error::ConfigError;
 use crate::rate::Rate;
 
-/// The gradient controller of Envoy's adaptive concurrency filter, for an [`AdaptiveLimiter`](crate::AdaptiveLimiter).
+/// The gradient controller of Envoy's adaptive concurrency filter, for an
+/// [`AdaptiveLimiter`](crate::AdaptiveLimiter).
 ///
 /// It periodically measures a baseline latency at low concurrency. After each window the limit becomes
-/// `limit * g + sqrt(limit * g)`. Here `g` is the baseline plus a buffer, divided by the window's median latency,
-/// clamped to between 0.5 and 2.
+/// `limit * g + sqrt(limit * g)`. Here `g` is the baseline plus a buffer, divided by the window's median
+/// latency, clamped to between 0.5 and 2.
 ///
-/// During a measurement, calls beyond [`MinRttConfig::probe_limit`] are rejected. Calls admitted before the measurement
-/// are excluded from it.
+/// During a measurement, calls beyond [`MinRttConfig::probe_limit`] are rejected. Calls admitted before the
+/// measurement are excluded from it.
 ///
-/// Unlike in Envoy, a window with drops shrinks the limit by at least 10 %, and a window that used less than half of
-/// the limit does not grow it.
+/// Unlike in Envoy, a window with drops shrinks the limit by at least 10 %, and a window that used less than
+/// half of the limit does not grow it.
 ///
 /// ```
 /// use quorate_resilience::adaptive_concurrency::{LimitLaw, LimitSample};

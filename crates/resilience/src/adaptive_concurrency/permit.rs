@@ -8,7 +8,8 @@ use quorate_core::Time;
 
 use super::{AdaptiveLimiter, LimitLaw, LimitSample};
 
-/// A permit for one call from an [`AdaptiveLimiter`]. Dropping it releases the slot without recording a sample.
+/// A permit for one call from an [`AdaptiveLimiter`]. Dropping it releases the slot without recording a
+/// sample.
 #[must_use = "dropping the permit releases it without recording a sample"]
 pub struct AdaptivePermit<L: LimitLaw, A: Deref<Target = AdaptiveLimiter<L>>> {
     limiter: A,

@@ -9,11 +9,11 @@ use crate::error::ConfigError;
 /// [`AdaptiveLimiter`](crate::AdaptiveLimiter).
 ///
 /// It estimates the server's queue length from how far latency exceeds the minimum seen. Let
-/// `L = max(1, floor(log10(limit)))`. A queue of at most `L` adds `6 * L` to the limit, and one below `3 * L` adds `L`.
-/// A queue above `6 * L`, or a drop, subtracts `L`.
+/// `L = max(1, floor(log10(limit)))`. A queue of at most `L` adds `6 * L` to the limit, and one below `3 * L`
+/// adds `L`. A queue above `6 * L`, or a drop, subtracts `L`.
 ///
-/// The baseline is reset periodically ([`VegasConfig::probe`]), so that a permanently slower server is not mistaken for
-/// an overloaded one.
+/// The baseline is reset periodically ([`VegasConfig::probe`]), so that a permanently slower server is not
+/// mistaken for an overloaded one.
 ///
 /// ```
 /// use quorate_resilience::adaptive_concurrency::{LimitLaw, LimitSample, Vegas, VegasConfig};
@@ -54,8 +54,8 @@ pub struct VegasConfig {
     pub initial: u32,
     /// Maximum limit, 1 to 1,000,000. Default: 1,000.
     pub most: u32,
-    /// Resets the baseline after `probe * limit` calls, minus up to 50 % jitter. Up to 1,000,000; zero disables resets.
-    /// Default: 30.
+    /// Resets the baseline after `probe * limit` calls, minus up to 50 % jitter. Up to 1,000,000; zero
+    /// disables resets. Default: 30.
     pub probe: u32,
     /// RNG seed. Default: `None`, a random seed, so that processes do not synchronize. Set it in tests.
     pub seed: Option<u64>,

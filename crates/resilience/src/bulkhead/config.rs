@@ -8,19 +8,21 @@ use crate::error::ConfigError;
 /// Configuration for a [`Bulkhead`](crate::Bulkhead).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BulkheadConfig {
-    /// Maximum calls in flight, 1 to 2^31 - 1. Size it as throughput times latency (Little's law). Default: 64.
+    /// Maximum calls in flight, 1 to 2^31 - 1. Size it as throughput times latency (Little's law).
+    /// Default: 64.
     pub limit: u32,
     /// Wait queue capacity, up to 1,000,000; zero disables waiting. Default: 64.
     ///
-    /// Partitions split it by weight, rounded down, with at least one slot each. A queue absorbs bursts; under
-    /// sustained overload it only adds latency.
+    /// Partitions split it by weight, rounded down, with at least one slot each. A queue absorbs bursts;
+    /// under sustained overload it only adds latency.
     pub queue: usize,
     /// Weights of up to 1,024 partitions, each 1 to 1,000,000. Default: empty, meaning one partition.
     pub weights: Vec<u32>,
-    /// How long permits stay reserved for a partition that was rejected below its share, up to 1 hour. Default: 1 s.
+    /// How long permits stay reserved for a partition that was rejected below its share, up to 1 hour.
+    /// Default: 1 s.
     ///
-    /// Set it to the clients' retry delay. For a partition that retries more slowly, the reservation grows to twice its
-    /// observed delay, up to 60 times this value. Zero disables reservations.
+    /// Set it to the clients' retry delay. For a partition that retries more slowly, the reservation grows to
+    /// twice its observed delay, up to 60 times this value. Zero disables reservations.
     pub reclaim: Duration,
 }
 

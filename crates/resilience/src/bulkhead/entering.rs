@@ -16,8 +16,9 @@ use crate::sync::Ordering;
 
 /// A future that waits for a [`Bulkhead`] permit.
 ///
-/// It has no timer: it fails with [`RejectedBy::TooLate`] only when [`Bulkhead::expire`] finds it overdue. Call that at
-/// [`Bulkhead::deadline`], wrap this future in a runtime timeout, or use [`Bulkhead::acquire`], which has a timer.
+/// It has no timer: it fails with [`RejectedBy::TooLate`] only when [`Bulkhead::expire`] finds it overdue.
+/// Call that at [`Bulkhead::deadline`], wrap this future in a runtime timeout, or use [`Bulkhead::acquire`],
+/// which has a timer.
 ///
 /// # Cancel safety
 ///

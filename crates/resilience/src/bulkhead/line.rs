@@ -67,8 +67,8 @@ impl Bulkhead {
 
 /// A [`Bulkhead`] stage with a wait queue, for [`Stages::queued_bulkhead`](crate::Stages::queued_bulkhead).
 ///
-/// Calls wait in the bulkhead's queue until their deadline or an enclosing timeout. Other users of the same bulkhead
-/// can still acquire without waiting.
+/// Calls wait in the bulkhead's queue until their deadline or an enclosing timeout. Other users of the same
+/// bulkhead can still acquire without waiting.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]

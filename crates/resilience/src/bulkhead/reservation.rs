@@ -1,8 +1,8 @@
 //! Permit reservations for partitions that were rejected below their share.
 //!
-//! A partition may borrow permits that others do not use, and a permit cannot be revoked. A busy borrower would take each released
-//! permit again at once. So a rejection below the share reserves the next released permit, until the partition returns for it or the
-//! reservation expires.
+//! A partition may borrow permits that others do not use, and a permit cannot be revoked. A busy borrower
+//! would take each released permit again at once. So a rejection below the share reserves the next released
+//! permit, until the partition returns for it or the reservation expires.
 
 use quorate_core::Time;
 
@@ -33,8 +33,8 @@ impl Reservation {
         self.until.load(Ordering::Acquire)
     }
 
-    /// Whether the reservation is active; without `now`, whether it is still set. One that starts in the future
-    /// predates a clock step and is ignored.
+    /// Whether the reservation is active; without `now`, whether it is still set. One that starts in the
+    /// future predates a clock step and is ignored.
     fn is_active(&self, now: Option<Time>) -> bool {
         let until = self.until();
         until != 0
@@ -45,8 +45,8 @@ impl Reservation {
 }
 
 impl Bulkhead {
-    /// Reserves a permit after a rejection. It lasts twice the partition's last retry delay, within bounds, so that
-    /// infrequent callers do not starve.
+    /// Reserves a permit after a rejection. It lasts twice the partition's last retry delay, within bounds,
+    /// so that infrequent callers do not starve.
     pub(super) fn reserve(&self, at: usize, now: Time) {
         let reclaim = self.config.reclaim;
         if reclaim.is_zero() {
@@ -86,8 +86,8 @@ impl Bulkhead {
         self.partitions[at].reservation.is_active(Some(now))
     }
 
-    /// Whether all free permits are reserved for other partitions. A partition with its own reservation yields only to
-    /// older ones.
+    /// Whether all free permits are reserved for other partitions. A partition with its own reservation
+    /// yields only to older ones.
     pub(super) fn is_reserved_for_others(&self, at: usize, now: Option<Time>) -> bool {
         self.are_reserved_for_others(at, now, self.free())
     }

@@ -67,7 +67,8 @@ impl Breaker {
             || self.tunables.slow_rate().is_reached(counts.slow, counts.total)
     }
 
-    /// Counts a result in the sliding window, and opens a closed breaker if the window then reaches a threshold.
+    /// Counts a result in the sliding window, and opens a closed breaker if the window then reaches a
+    /// threshold.
     fn record_in_window(&self, word: StateWord, now: Time, result: CallResult) {
         let epoch = word.epoch();
         let counts = match self.window.record(epoch, now, result, || self.load().epoch() == epoch) {

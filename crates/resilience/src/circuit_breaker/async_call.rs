@@ -5,9 +5,11 @@ use crate::clock::Clock;
 use crate::error::Rejected;
 
 impl Breaker {
-    /// Runs an async `call` if the breaker admits it, and records `Ok` as a success and any `Err` as a failure.
+    /// Runs an async `call` if the breaker admits it, and records `Ok` as a success and any `Err` as a
+    /// failure.
     ///
-    /// It works on any runtime. If some errors are the caller's fault, use [`call_async_with`](Self::call_async_with).
+    /// It works on any runtime. If some errors are the caller's fault, use
+    /// [`call_async_with`](Self::call_async_with).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -28,8 +30,8 @@ impl Breaker {
     ///
     /// # Cancel safety
     ///
-    /// A call that is dropped or panics is not counted, and frees its probe slot. Put a timeout inside `call`, so that the
-    /// breaker counts it as a failure.
+    /// A call that is dropped or panics is not counted, and frees its probe slot. Put a timeout inside
+    /// `call`, so that the breaker counts it as a failure.
     pub async fn call_async<T, E, Fut>(
         &self,
         clock: &impl Clock,
@@ -41,8 +43,8 @@ impl Breaker {
         self.call_async_with(clock, call, |_| true).await
     }
 
-    /// Like [`call_async`](Self::call_async), but only the errors that `is_failure` accepts count as failures. The other
-    /// errors, such as "not found", are answers of the server and count as successes.
+    /// Like [`call_async`](Self::call_async), but only the errors that `is_failure` accepts count as
+    /// failures. The other errors, such as "not found", are answers of the server and count as successes.
     ///
     /// ```
     /// # async fn fetch_user(_id: u64) -> io::Result<String> { Ok("Ada".into()) }

@@ -33,24 +33,26 @@ pub struct BreakerConfig {
     pub slow_rate: Rate,
     /// Latency at or above which a call is slow. Default: `Duration::MAX` (disabled).
     pub slow_after: Duration,
-    /// Calls needed in the window before the breaker can open, at least 1. Capped at the size of a count window.
-    /// Default: 20.
+    /// Calls needed in the window before the breaker can open, at least 1. Capped at the size of a count
+    /// window. Default: 20.
     pub minimum_calls: u32,
     /// Number of probe calls admitted and evaluated while half-open, 1 to 255. Default: 5.
     pub probes: u32,
     /// First open period, 1 ms to 1 day. Default: 5 s.
     pub open_for: Duration,
-    /// Maximum open period, `open_for` to 1 day. The period doubles after each failed round of probes. Default: 60 s.
+    /// Maximum open period, `open_for` to 1 day. The period doubles after each failed round of probes.
+    /// Default: 60 s.
     pub open_max: Duration,
-    /// Random variation of the open period in either direction, so that clients do not probe together. The result stays
-    /// within `open_max`. Default: 10 %.
+    /// Random variation of the open period in either direction, so that clients do not probe together. The
+    /// result stays within `open_max`. Default: 10 %.
     pub jitter: Rate,
     /// Maximum half-open period, 1 ms to 1 day. Default: 60 s.
     ///
-    /// After it, the next call or probe result triggers a decision on the probes made so far. That result counts
-    /// normally if it took less than this period. Other unfinished probes count as failed.
+    /// After it, the next call or probe result triggers a decision on the probes made so far. That result
+    /// counts normally if it took less than this period. Other unfinished probes count as failed.
     pub half_open_max: Duration,
-    /// Jitter seed, mixed with the time of opening. Simulated nodes that share a clock need distinct seeds. Default: 0.
+    /// Jitter seed, mixed with the time of opening. Simulated nodes that share a clock need distinct seeds.
+    /// Default: 0.
     pub seed: u64,
 }
 
@@ -106,7 +108,8 @@ impl BreakerConfig {
         }
     }
 
-    /// The length of an open period. `number` counts them from zero since the breaker closed, and `random` is 64 random bits.
+    /// The length of an open period. `number` counts them from zero since the breaker closed, and `random` is
+    /// 64 random bits.
     pub(super) fn open_period(&self, number: u32, random: u64) -> Duration {
         let period = u128::from(nanos(self.open_for)) << number.min(64);
         let period = period.min(u128::from(nanos(self.open_max)));

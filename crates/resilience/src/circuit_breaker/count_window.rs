@@ -7,11 +7,12 @@ use crate::sync::{AtomicU32, AtomicU64, Ordering};
 /// A ring buffer of call results, with running sums.
 ///
 /// A slot is `epoch:29 filled:1 failed:1 slow:1`, the position is `epoch:32 next:32`, and the sums are
-/// `epoch:16 total:16 failed:16 slow:16`. Recording takes three atomic steps: claim a position, swap the slot, and add
-/// the difference to the sums. The differences telescope, so the sums match the ring whenever no record is in progress.
-/// Each step detects a stale epoch and then changes nothing.
+/// `epoch:16 total:16 failed:16 slow:16`. Recording takes three atomic steps: claim a position, swap the
+/// slot, and add the difference to the sums. The differences telescope, so the sums match the ring whenever
+/// no record is in progress. Each step detects a stale epoch and then changes nothing.
 ///
-/// A result equal to the one it replaces moves only the position. A success in a ring full of successes writes nothing.
+/// A result equal to the one it replaces moves only the position. A success in a ring full of successes
+/// writes nothing.
 pub(crate) struct CountWindow {
     position: AtomicU64,
     sums: AtomicU64,
@@ -36,7 +37,8 @@ impl CountWindow {
         if sums >> 48 == tag(epoch) { Counts::of_sums(sums) } else { Counts::default() }
     }
 
-    /// Clears stale tags before they wrap (16 bits in the sums, 29 in the slots). Called before `epoch` is published.
+    /// Clears stale tags before they wrap (16 bits in the sums, 29 in the slots). Called before `epoch` is
+    /// published.
     pub(crate) fn clear_stale_tags(&self, epoch: u32) {
         if epoch & 0xff == 0 {
             self.sums.store(0, Ordering::Relaxed);

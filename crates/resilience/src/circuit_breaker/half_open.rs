@@ -1,15 +1,15 @@
 //! The half-open state, in which a few probe calls test whether the dependency has recovered.
 //!
 //! 1. The first call after the open period moves the breaker to half-open: [`Breaker::enter_half_open`].
-//! 2. Up to `probes` calls are admitted, and the others are rejected: [`Breaker::admit_probe`]. A probe that is dropped frees
-//!    its slot for another call: [`Breaker::release_probe`].
-//! 3. Each probe's result is counted: [`Breaker::record_probe`]. The breaker reopens as soon as too many probes have failed or
-//!    were slow, and closes if all have completed without that: [`Breaker::decision`].
+//! 2. Up to `probes` calls are admitted, and the others are rejected: [`Breaker::admit_probe`]. A probe that
+//!    is dropped frees its slot for another call: [`Breaker::release_probe`].
+//! 3. Each probe's result is counted: [`Breaker::record_probe`]. The breaker reopens as soon as too many
+//!    probes have failed or were slow, and closes if all have completed without that: [`Breaker::decision`].
 //! 4. If `half_open_max` passes first, the probes so far decide, and those in flight count as failed:
 //!    [`Breaker::decision_at_timeout`]. A hung probe therefore cannot keep the breaker half-open.
 //!
-//! The probe counts are part of the [`StateWord`]. One compare-and-swap takes a slot or counts a result, and it fails if
-//! another thread has changed the counts or the state.
+//! The probe counts are part of the [`StateWord`]. One compare-and-swap takes a slot or counts a result, and
+//! it fails if another thread has changed the counts or the state.
 
 use quorate_core::Time;
 
@@ -33,7 +33,8 @@ impl Breaker {
         self.publish(from, Kind::HalfOpen, now, Some(until), Counts::default());
     }
 
-    /// Admits a call as a probe, or rejects it. `None` means that the state is no longer `word`, and must be read again.
+    /// Admits a call as a probe, or rejects it. `None` means that the state is no longer `word`, and must be
+    /// read again.
     pub(super) fn admit_probe(&self, word: StateWord, now: Time) -> Option<Result<StateWord, Rejected>> {
         if self.is_period_over(now) {
             if self.claim_transition(word) {
@@ -49,7 +50,8 @@ impl Breaker {
             let has_slot = self.compare_and_swap(word, word.with_probe());
             return has_slot.then_some(Ok(word));
         }
-        // If `reconfigure` has lowered `probes`, all probes may be complete, and no further result would decide.
+        // If `reconfigure` has lowered `probes`, all probes may be complete, and no further result would
+        // decide.
         if let (0, Some(decision)) = (word.in_flight(), self.decision(word)) {
             if self.claim_transition(word) {
                 self.leave_half_open(word, now, decision, word.probe_counts());
@@ -60,8 +62,8 @@ impl Breaker {
         Some(Err(Rejected::new(RejectedBy::BreakerProbing, None)))
     }
 
-    /// Counts a probe's result, and leaves the half-open state if that decides. Returns `false` if the state is no longer
-    /// `word`, so that nothing was counted.
+    /// Counts a probe's result, and leaves the half-open state if that decides. Returns `false` if the state
+    /// is no longer `word`, so that nothing was counted.
     pub(super) fn record_probe(&self, word: StateWord, began: Time, now: Time, result: CallResult) -> bool {
         let is_period_over = self.is_period_over(now);
         // A probe that lasted a whole half-open period counts as hung, whatever its result.
@@ -96,7 +98,8 @@ impl Breaker {
     /// What the completed probes decide. `None` while the remaining probes can change it.
     pub(super) fn decision(&self, word: StateWord) -> Option<Decision> {
         let probes = u64::from(self.tunables.probes());
-        // The rates are relative to all probes, so a threshold that is reached stays reached even if the rest succeed.
+        // The rates are relative to all probes, so a threshold that is reached stays reached even if the rest
+        // succeed.
         if self.reaches_threshold(Counts { total: probes, ..word.probe_counts() }) {
             Some(Decision::Reopen)
         } else if u64::from(word.done()) >= probes {
@@ -106,8 +109,8 @@ impl Breaker {
         }
     }
 
-    /// The decision at the end of the half-open period, with the probes in flight counted as failed and slow. `None` if
-    /// there were no probes, or the clock stepped back.
+    /// The decision at the end of the half-open period, with the probes in flight counted as failed and slow.
+    /// `None` if there were no probes, or the clock stepped back.
     pub(super) fn decision_at_timeout(&self, word: StateWord, now: Time) -> Option<Decision> {
         if self.has_clock_stepped_back(now) {
             return None;

@@ -32,8 +32,9 @@ impl CallResult {
     pub(crate) const HUNG: Self = Self { failed: true, slow: true };
 }
 
-/// `kind:3 epoch:29 in_flight:8 done:8 failed:8 slow:8`, from the top. The counts are those of the probes, and zero
-/// unless half-open. The epoch grows with every transition; a permit carries the one it was given in.
+/// `kind:3 epoch:29 in_flight:8 done:8 failed:8 slow:8`, from the top. The counts are those of the probes,
+/// and zero unless half-open. The epoch grows with every transition; a permit carries the one it was given
+/// in.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct StateWord(pub(crate) u64);
 

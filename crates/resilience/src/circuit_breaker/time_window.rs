@@ -12,14 +12,14 @@ use crate::sync::{AtomicU64, Ordering};
 
 /// A ring of time slices, each aligned to a multiple of its length.
 ///
-/// Each (slice, result kind) pair is one word, `epoch slice count`. A word tagged with another epoch or slice reads as
-/// empty, so rotation clears nothing and a stale record fails its compare-and-swap. A result is counted in one word
-/// only, so readers cannot see more failures than calls.
+/// Each (slice, result kind) pair is one word, `epoch slice count`. A word tagged with another epoch or slice
+/// reads as empty, so rotation clears nothing and a stale record fails its compare-and-swap. A result is
+/// counted in one word only, so readers cannot see more failures than calls.
 ///
-/// Shorter slices get more bits for the slice number and fewer for the count. A count holds one result per 4 ns, and at
-/// least 16 million. A slice number repeats after twenty years (198 days for 1 ms slices, 20 days for the shortest).
-/// When a count fills, all counts of its slice are halved, preserving the ratios. The epoch has six bits;
-/// [`clear_stale_tags`](Self::clear_stale_tags) clears the ring before they repeat.
+/// Shorter slices get more bits for the slice number and fewer for the count. A count holds one result per 4
+/// ns, and at least 16 million. A slice number repeats after twenty years (198 days for 1 ms slices, 20 days
+/// for the shortest). When a count fills, all counts of its slice are halved, preserving the ratios. The
+/// epoch has six bits; [`clear_stale_tags`](Self::clear_stale_tags) clears the ring before they repeat.
 ///
 /// The tolerance for clock steps is one window or 1 s, whichever is longer.
 pub(crate) struct TimeWindow {
@@ -144,8 +144,8 @@ impl TimeWindow {
         }
     }
 
-    /// Halves a slice's counts: bad results first, so that the rates do not briefly rise, and the full count last, to
-    /// signal completion. Returns `false` if another thread is doing so.
+    /// Halves a slice's counts: bad results first, so that the rates do not briefly rise, and the full count
+    /// last, to signal completion. Returns `false` if another thread is doing so.
     #[cold]
     fn halve(&self, first: usize, full: usize, empty: u64) -> bool {
         if self.halving.compare_exchange(0, 1, Ordering::Acquire, Ordering::Relaxed).is_err() {

@@ -2,8 +2,10 @@
 //!
 //! A transition changes several atomics, so it takes two steps, and no lock:
 //!
-//! 1. [`Breaker::claim_transition`] swaps the state for [`Kind::InTransition`]. Of the threads that race, only one succeeds.
-//! 2. That thread stores the new period, then the new state: [`Breaker::publish`]. A thread that sees the state also sees its period.
+//! 1. [`Breaker::claim_transition`] swaps the state for [`Kind::InTransition`]. Of the threads that race,
+//!    only one succeeds.
+//! 2. That thread stores the new period, then the new state: [`Breaker::publish`]. A thread that sees the
+//!    state also sees its period.
 //!
 //! There is no timer. A period ends when a call or a result finds that its time has passed.
 
@@ -15,7 +17,8 @@ use crate::clock::step::SKEW_TOLERANCE_NANOS;
 use crate::sync::Ordering;
 
 impl Breaker {
-    /// Returns whether this thread makes the transition out of `from`. If so, it must [`publish`](Self::publish) the next state.
+    /// Returns whether this thread makes the transition out of `from`. If so, it must
+    /// [`publish`](Self::publish) the next state.
     pub(super) fn claim_transition(&self, from: StateWord) -> bool {
         self.compare_and_swap(from, from.next(Kind::InTransition))
     }

@@ -19,8 +19,9 @@ pub enum Window {
     Time {
         /// Window length, 1 ms to 1 day.
         span: Duration,
-        /// Number of buckets, 1 to 1,024, each at least 100 µs long. A slice expires as a whole, so the window is up to
-        /// one slice shorter than `span`. Memory is 32 bytes per slice, rounded up to a power of two.
+        /// Number of buckets, 1 to 1,024, each at least 100 µs long. A slice expires as a whole, so the
+        /// window is up to one slice shorter than `span`. Memory is 32 bytes per slice, rounded up to a power
+        /// of two.
         slices: u32,
     },
 }
@@ -101,7 +102,8 @@ impl SlidingWindow {
         }
     }
 
-    /// Records a result unless `is_current` says that its epoch has ended. Returns the counts if they need evaluating.
+    /// Records a result unless `is_current` says that its epoch has ended. Returns the counts if they need
+    /// evaluating.
     pub(crate) fn record(
         &self,
         epoch: u32,

@@ -6,11 +6,12 @@ use quorate_core::Time;
 
 use crate::clock::step::SteadyTime;
 
-/// An adaptive client-side send rate: CUBIC (RFC 9438) applied to requests, as in the AWS SDKs' adaptive mode.
+/// An adaptive client-side send rate: CUBIC (RFC 9438) applied to requests, as in the AWS SDKs' adaptive
+/// mode.
 ///
-/// It delays nothing until the server first throttles the client. [`CubicLimiter`](crate::CubicLimiter) is the
-/// thread-safe form. The arithmetic uses `libm`, so results match across platforms. See [`Clock`](crate::Clock) for
-/// clock steps.
+/// It delays nothing until the server first throttles the client. [`CubicLimiter`](crate::CubicLimiter) is
+/// the thread-safe form. The arithmetic uses `libm`, so results match across platforms. See
+/// [`Clock`](crate::Clock) for clock steps.
 ///
 /// ```
 /// use std::time::Duration;
@@ -115,7 +116,8 @@ impl CubicRate {
 
     /// Evaluates the CUBIC curve at time `since` after throttling at `last_max` requests per second.
     ///
-    /// It starts at `0.7 * last_max`, regains `last_max` after `cbrt(0.75 * last_max)` seconds, and then accelerates.
+    /// It starts at `0.7 * last_max`, regains `last_max` after `cbrt(0.75 * last_max)` seconds, and then
+    /// accelerates.
     pub fn curve(last_max: f64, since: Duration) -> f64 {
         let recovery_seconds = libm::cbrt(last_max * (1.0 - BETA) / SCALE);
         let since_recovery = since.as_secs_f64() - recovery_seconds;

@@ -10,8 +10,8 @@ use crate::error::{Rejected, RejectedBy};
 use crate::pipeline::{Ended, Gate, GateKind, Pass};
 use crate::sync::{Mutex, hold};
 
-/// A thread-safe [`CubicRate`] for [`Stages::cubic`](crate::Stages::cubic). It delays calls to the rate that the server
-/// accepts.
+/// A thread-safe [`CubicRate`] for [`Stages::cubic`](crate::Stages::cubic). It delays calls to the rate that
+/// the server accepts.
 ///
 /// The result classifier must mark throttling responses with [`Failure::for_load`](crate::Failure::for_load).
 ///

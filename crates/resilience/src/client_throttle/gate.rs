@@ -6,8 +6,8 @@ use super::{Admission, AdmissionRule};
 use crate::error::Rejected;
 use crate::pipeline::{Ended, Gate, Pass};
 
-/// Timeouts and [overload rejections](crate::Failure::for_load) count as not accepted. Other failures count as
-/// accepted, except under [`AdmissionRule::SuccessRate`].
+/// Timeouts and [overload rejections](crate::Failure::for_load) count as not accepted. Other failures count
+/// as accepted, except under [`AdmissionRule::SuccessRate`].
 impl Gate for Admission {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         self.admit(now).map(|()| Pass::default())

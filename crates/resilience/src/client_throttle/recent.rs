@@ -68,8 +68,8 @@ impl Recent {
         slice
     }
 
-    /// Returns the current slice. The first thread to reach it records its starting counts, and those of skipped
-    /// slices.
+    /// Returns the current slice. The first thread to reach it records its starting counts, and those of
+    /// skipped slices.
     fn advance(&self, now: Time) -> u64 {
         let latest = self.latest.load(Ordering::Acquire);
         let slice = now.as_nanos() / self.slice_nanos;

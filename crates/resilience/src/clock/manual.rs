@@ -11,8 +11,8 @@ use quorate_core::Time;
 
 use super::{Clock, Timer};
 
-/// A mock clock for deterministic tests. It moves only on [`advance`](Self::advance) or [`set`](Self::set). Clones
-/// share the same time.
+/// A mock clock for deterministic tests. It moves only on [`advance`](Self::advance) or [`set`](Self::set).
+/// Clones share the same time.
 ///
 /// ```
 /// use std::time::Duration;

@@ -8,13 +8,14 @@ use quorate_core::Time;
 use super::{Clock, SystemClock};
 use crate::sync::{AtomicU64, Ordering};
 
-/// A clock that reads the CPU's timestamp counter through `quanta`. It is cheaper to read than [`SystemClock`].
+/// A clock that reads the CPU's timestamp counter through `quanta`. It is cheaper to read than
+/// [`SystemClock`].
 ///
 /// If cores disagree about the counter, readings can step back slightly. Policies tolerate that, and
 /// [`monotonic`](Self::monotonic) prevents it.
 ///
-/// All instances in a process agree. They can drift from the system clock by up to 30 s per day if calibrated on a busy
-/// machine, so do not use both kinds of clock with one policy.
+/// All instances in a process agree. They can drift from the system clock by up to 30 s per day if calibrated
+/// on a busy machine, so do not use both kinds of clock with one policy.
 #[doc(alias("tsc"))]
 pub struct QuantaClock {
     clock: quanta::Clock,

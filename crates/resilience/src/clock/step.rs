@@ -9,13 +9,14 @@ pub(crate) const SKEW_TOLERANCE_NANOS: u64 = 1_000_000_000;
 
 /// Returns `moment`, corrected if it is more than `tolerance` behind `newest` or implausibly far ahead.
 ///
-/// An implausible jump counts as about a year, or twice `tolerance`, which expires all windows. The step is a fraction of
-/// the remaining range, so repeated jumps do not exhaust it.
+/// An implausible jump counts as about a year, or twice `tolerance`, which expires all windows. The step is a
+/// fraction of the remaining range, so repeated jumps do not exhaust it.
 fn without_step(moment: u64, newest: u64, tolerance: u64) -> u64 {
     if moment <= newest {
         return if newest - moment <= tolerance { moment } else { newest };
     }
-    // A huge step forward is cut to a fraction of the remaining range, so that wild readings do not use that range up.
+    // A huge step forward is cut to a fraction of the remaining range, so that wild readings do not use that
+    // range up.
     let left = END.saturating_sub(newest);
     let twice_tolerance = tolerance.saturating_mul(2);
     if moment - newest <= (left / 4).max(twice_tolerance) {

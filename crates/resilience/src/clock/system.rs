@@ -10,8 +10,8 @@ use super::Clock;
 
 /// The operating system's monotonic clock (`CLOCK_MONOTONIC` on Linux).
 ///
-/// On Linux it stops during suspend, which extends open periods and deadlines. Its origin is ten years before the
-/// process's first reading, so windows do not underflow.
+/// On Linux it stops during suspend, which extends open periods and deadlines. Its origin is ten years before
+/// the process's first reading, so windows do not underflow.
 ///
 /// On `wasm32-unknown-unknown`, reading it panics; implement [`Clock`] with the host's time instead.
 ///

@@ -10,8 +10,8 @@ use super::{Clock, Timer};
 
 /// Tokio's clock and timers. It respects `tokio::time::pause`.
 ///
-/// Instances from [`new`](Self::new) agree with each other, and with [`SystemClock`](crate::SystemClock) unless Tokio's
-/// time has been paused.
+/// Instances from [`new`](Self::new) agree with each other, and with [`SystemClock`](crate::SystemClock)
+/// unless Tokio's time has been paused.
 #[derive(Clone, Copy, Debug)]
 pub struct TokioClock {
     /// The instant at which this clock reads `says`.

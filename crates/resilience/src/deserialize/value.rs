@@ -100,7 +100,8 @@ pub fn deserialize_duration<'de, D: Deserializer<'de>>(deserializer: D) -> Resul
     quorate_core::config::duration::deserialize(deserializer)
 }
 
-/// Reads a percentage such as `"12.5%"`, or a fraction such as `0.125`. The integer `1` is ambiguous and is rejected.
+/// Reads a percentage such as `"12.5%"`, or a fraction such as `0.125`. The integer `1` is ambiguous and is
+/// rejected.
 impl<'de> Deserialize<'de> for Rate {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(RateVisitor)

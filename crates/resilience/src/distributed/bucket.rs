@@ -59,7 +59,8 @@ impl Buckets {
     }
 }
 
-/// Converts time to ticks of `1 / permits` nanoseconds, in which the interval between two permits is a whole number.
+/// Converts time to ticks of `1 / permits` nanoseconds, in which the interval between two permits is a whole
+/// number.
 #[derive(Clone, Copy)]
 pub(super) struct Scale(pub(super) Quota);
 
@@ -95,8 +96,8 @@ impl Bucket {
         self.used(scale, now) == 0
     }
 
-    /// Takes a permit from one member's share of the quota, whose burst is at least 1. Returns the permits that remain, or
-    /// the time until the next.
+    /// Takes a permit from one member's share of the quota, whose burst is at least 1. Returns the permits
+    /// that remain, or the time until the next.
     pub(super) fn take_share(&mut self, scale: Scale, now: Time, members: u32) -> Result<u32, Duration> {
         let cost = scale.interval() * u128::from(members);
         let burst = scale.burst().max(cost);
@@ -110,7 +111,8 @@ impl Bucket {
 
     /// Serves the checks that wait, and then the batch.
     ///
-    /// A batch never takes the last half of the burst, because its permits may stay unused while another node has checks.
+    /// A batch never takes the last half of the burst, because its permits may stay unused while another node
+    /// has checks.
     fn grant(&mut self, scale: Scale, now: Time, ask: Ask) -> Grant {
         let interval = scale.interval();
         let mut used = self.used(scale, now);

@@ -7,7 +7,8 @@ use quorate_core::{Checkable, InvalidConfig};
 use crate::error::ConfigError;
 use crate::rate_limit::Quota;
 
-/// The settings of a [`DistributedLimiter`](super::DistributedLimiter). A [`Quota`] converts to one with the defaults.
+/// The settings of a [`DistributedLimiter`](super::DistributedLimiter). A [`Quota`] converts to one with the
+/// defaults.
 ///
 /// ```
 /// use std::time::Duration;
@@ -22,11 +23,14 @@ use crate::rate_limit::Quota;
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
 #[non_exhaustive]
 pub struct Config {
-    /// Each key's quota, for all nodes together. While the nodes have different quotas, that of a key's owner applies.
+    /// Each key's quota, for all nodes together. While the nodes have different quotas, that of a key's owner
+    /// applies.
     pub quota: Quota,
-    /// How long a check waits for its key's owner before it uses this node's share: 1 ms to 10 s. Default: 100 ms.
+    /// How long a check waits for its key's owner before it uses this node's share: 1 ms to 10 s. Default:
+    /// 100 ms.
     ///
-    /// Allow more than two round trips, because a check may have to wait for an earlier request to the same owner.
+    /// Allow more than two round trips, because a check may have to wait for an earlier request to the same
+    /// owner.
     #[cfg_attr(
         feature = "serde",
         serde(default = "default_deadline", deserialize_with = "crate::deserialize_duration")
@@ -34,18 +38,19 @@ pub struct Config {
     pub deadline: Duration,
     /// How many active keys this node tracks: 1 to 2^28. Default: 65,536.
     ///
-    /// A new key is rejected with [`RejectedBy::TooManyKeys`](crate::RejectedBy::TooManyKeys) if the node that checks it, or
-    /// its owner, has no room. A key stays active on its owner until its burst has refilled, and on a node that checks it for
-    /// 2 s or more. It takes about 400 bytes.
+    /// A new key is rejected with [`RejectedBy::TooManyKeys`](crate::RejectedBy::TooManyKeys) if the node
+    /// that checks it, or its owner, has no room. A key stays active on its owner until its burst has
+    /// refilled, and on a node that checks it for 2 s or more. It takes about 400 bytes.
     #[cfg_attr(feature = "serde", serde(default = "default_keys"))]
     pub keys: usize,
     /// The most permits that this node leases in advance for one key: 0 to 2^24.
     ///
-    /// Larger batches need fewer messages, and let more permits be used later than the owner granted them. With 0, a node
-    /// holds no permits, and each admitted check asks the owner. A batch never takes the last half of the burst.
+    /// Larger batches need fewer messages, and let more permits be used later than the owner granted them.
+    /// With 0, a node holds no permits, and each admitted check asks the owner. A batch never takes the last
+    /// half of the burst.
     ///
-    /// The default, `None`, follows a member's share of the quota. It is 64 permits or the share of 100 ms, whichever is
-    /// more, but at most the share of 2 s. Any setting is capped at half the burst.
+    /// The default, `None`, follows a member's share of the quota. It is 64 permits or the share of 100 ms,
+    /// whichever is more, but at most the share of 2 s. Any setting is capped at half the burst.
     #[cfg_attr(feature = "serde", serde(default))]
     pub batch_max: Option<u32>,
 }
@@ -102,12 +107,14 @@ fn default_keys() -> usize {
 
 /// How long a node keeps the permits of a key that it does not check.
 pub(super) const LEASE_TIME: Duration = Duration::from_secs(2);
-/// How long a node waits before it asks again after a failed request or a full table. An owner also counts as slow for this
-/// long after a missed deadline.
+/// How long a node waits before it asks again after a failed request or a full table. An owner also counts as
+/// slow for this long after a missed deadline.
 pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a removed member still serves its keys. Each node that gets the new list in this time has their buckets first.
+/// How long a removed member still serves its keys. Each node that gets the new list in this time has their
+/// buckets first.
 pub(super) const REMOVAL_TIME: Duration = Duration::from_secs(1);
-/// How long a node waits for a page of buckets, unless its deadline is longer. The first page may need a new connection.
+/// How long a node waits for a page of buckets, unless its deadline is longer. The first page may need a new
+/// connection.
 pub(super) const PAGE_TIME: Duration = Duration::from_secs(1);
 /// The longest that a stop waits for its hand-over.
 pub(super) const HAND_OVER_TIME: Duration = Duration::from_secs(5);

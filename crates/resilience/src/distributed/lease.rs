@@ -85,7 +85,8 @@ impl Lease {
 
     /// The permits to lease in advance: a batch if at most half of one is left, and otherwise none.
     ///
-    /// A batch grows with the checks that this node has seen, so that a key with few checks leaves no permits stranded.
+    /// A batch grows with the checks that this node has seen, so that a key with few checks leaves no permits
+    /// stranded.
     pub(super) fn next_batch(&self, terms: Terms, now: Time) -> u32 {
         let batch = (self.checks / CHECKS_PER_PERMIT).min(terms.batch_max);
         if self.ready <= batch / 2 && now >= self.exhausted_until { batch } else { 0 }

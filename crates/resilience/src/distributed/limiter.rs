@@ -17,13 +17,14 @@ use crate::rate_limit::{LimiterKey, Quota};
 
 /// A per-key rate limiter whose quota holds for all nodes together. [`Limiters::limiter`] creates it.
 ///
-/// The [module documentation](super#example) has an example. With the feature `http`, `RateLimitLayer::distributed` makes a
-/// tower layer of it. Clones are cheap and share the limits. Each keeps its [`Limiters`] running.
+/// The [module documentation](super#example) has an example. With the feature `http`,
+/// `RateLimitLayer::distributed` makes a tower layer of it. Clones are cheap and share the limits. Each keeps
+/// its [`Limiters`] running.
 ///
 /// # Guarantees
 ///
-/// Let `held` be 1.5 times [`batch_max`](Self::batch_max) times the number of members. For each key, all nodes together admit
-/// at most this much in any interval `t`:
+/// Let `held` be 1.5 times [`batch_max`](Self::batch_max) times the number of members. For each key, all
+/// nodes together admit at most this much in any interval `t`:
 ///
 /// | Condition | Admitted |
 /// |---|---|
@@ -31,8 +32,9 @@ use crate::rate_limit::{LimiterKey, Quota};
 /// | The owner crashes | one more `burst` |
 /// | A partition, or different lists of members | `burst + rate * t` for each node that serves the key, plus `held` |
 ///
-/// While the owner answers, no check is rejected if the key stays within its rate and half its burst. A move of the key and a
-/// missed deadline can each admit a little more; the [manual](crate::manual::distributed) has the details.
+/// While the owner answers, no check is rejected if the key stays within its rate and half its burst. A move
+/// of the key and a missed deadline can each admit a little more; the [manual](crate::manual::distributed)
+/// has the details.
 #[doc(alias("global rate limit", "shared rate limit", "cluster-wide rate limit", "Redis"))]
 #[derive(Clone)]
 pub struct DistributedLimiter {
@@ -43,8 +45,9 @@ pub struct DistributedLimiter {
 impl DistributedLimiter {
     /// Takes one permit for `key`. For a single limit, use one key such as `""`.
     ///
-    /// If this node has no permit and does not know that the quota is used up, it asks the key's owner and waits at most
-    /// [`Config::deadline`]. After that, or once its [`Limiters`] has stopped, it decides from its own share of the quota.
+    /// If this node has no permit and does not know that the quota is used up, it asks the key's owner and
+    /// waits at most [`Config::deadline`]. After that, or once its [`Limiters`] has stopped, it decides from
+    /// its own share of the quota.
     ///
     /// ```
     /// use quorate_resilience::distributed::DistributedLimiter;
@@ -57,9 +60,10 @@ impl DistributedLimiter {
     ///
     /// # Errors
     ///
-    /// - [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited) with the time until this node expects a permit.
-    /// - [`RejectedBy::TooManyKeys`](crate::RejectedBy::TooManyKeys) if the key is new, and this node or the key's owner
-    ///   already tracks [`Config::keys`] keys.
+    /// - [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited) with the time until this node expects a
+    ///   permit.
+    /// - [`RejectedBy::TooManyKeys`](crate::RejectedBy::TooManyKeys) if the key is new, and this node or the
+    ///   key's owner already tracks [`Config::keys`] keys.
     /// - [`RejectedBy::QueueFull`](crate::RejectedBy::QueueFull) if 65,536 checks of this key already wait.
     ///
     /// # Cancel safety
@@ -83,7 +87,8 @@ impl DistributedLimiter {
         self.limiter.lock().batch_max()
     }
 
-    /// Returns the member that owns `key`, as far as this node knows. While that member is down, the next one serves the key.
+    /// Returns the member that owns `key`, as far as this node knows. While that member is down, the next one
+    /// serves the key.
     pub fn owner<K: LimiterKey + ?Sized>(&self, key: &K) -> NodeId {
         self.limiter.lock().owner.peers.members().owner(key.hash(self.seed()))
     }

@@ -18,14 +18,16 @@ use super::{Config, DistributedLimiter, Event, StartError, Status};
 
 /// One node's distributed rate limiters, which share a transport and a list of members.
 ///
-/// The [module documentation](super#example) has an example. Clones are cheap. It runs until it is shut down, its transport
-/// shuts down, or it and all its limiters are dropped. The limiters then use this node's share of their quotas.
+/// The [module documentation](super#example) has an example. Clones are cheap. It runs until it is shut down,
+/// its transport shuts down, or it and all its limiters are dropped. The limiters then use this node's share
+/// of their quotas.
 ///
-/// A shutdown first hands the buckets over to the other members, which takes a few round trips and at most 5 s. Await
-/// [`shutdown`](Handle::shutdown) before you shut the transport down, or this node's keys get a new burst.
+/// A shutdown first hands the buckets over to the other members, which takes a few round trips and at most 5
+/// s. Await [`shutdown`](Handle::shutdown) before you shut the transport down, or this node's keys get a new
+/// burst.
 ///
-/// It is healthy while it runs, because its limiters decide also without their owners. [`Status::problems`] says where they
-/// do. Each change of that list is also an [`Event`], and is logged through `tracing`.
+/// It is healthy while it runs, because its limiters decide also without their owners. [`Status::problems`]
+/// says where they do. Each change of that list is also an [`Event`], and is logged through `tracing`.
 #[derive(Clone)]
 #[must_use = "it stops when it and its limiters are dropped"]
 pub struct Limiters(Arc<Inner>);
@@ -39,12 +41,14 @@ struct Inner {
 impl Limiters {
     /// Starts to answer the other nodes on `transport`. It sends nothing until it has a limiter.
     ///
-    /// All nodes need the same `members`, and the transport must be able to reach them. This node always counts as a member.
-    /// A node that does not know the members yet passes an empty list, and grants the others nothing until it has one.
+    /// All nodes need the same `members`, and the transport must be able to reach them. This node always
+    /// counts as a member. A node that does not know the members yet passes an empty list, and grants the
+    /// others nothing until it has one.
     ///
     /// # Errors
     ///
-    /// [`StartError`] for more than 4,096 members, or if the transport has shut down or already has its `Limiters`.
+    /// [`StartError`] for more than 4,096 members, or if the transport has shut down or already has its
+    /// `Limiters`.
     ///
     /// # Panics
     ///
@@ -67,14 +71,16 @@ impl Limiters {
         Ok(Self(Arc::new(Inner { registry, observer, task })))
     }
 
-    /// Returns the limiter of this name, and creates it on the first call. `config` can be a [`Quota`](crate::Quota).
+    /// Returns the limiter of this name, and creates it on the first call. `config` can be a
+    /// [`Quota`](crate::Quota).
     ///
-    /// Create it on all members, also on those that make no checks, because each owns some keys. It lasts as long as this
-    /// `Limiters` runs.
+    /// Create it on all members, also on those that make no checks, because each owns some keys. It lasts as
+    /// long as this `Limiters` runs.
     ///
     /// # Errors
     ///
-    /// [`InvalidConfig`] if a setting is out of range, or if this node already has that name with another config.
+    /// [`InvalidConfig`] if a setting is out of range, or if this node already has that name with another
+    /// config.
     pub fn limiter(
         &self,
         name: &str,
@@ -84,10 +90,12 @@ impl Limiters {
         Ok(DistributedLimiter { limiter, limiters: self.clone() })
     }
 
-    /// Replaces the list of members. Call it on each node when the list changes; an unchanged list costs little.
+    /// Replaces the list of members. Call it on each node when the list changes; an unchanged list costs
+    /// little.
     ///
-    /// Only the keys of added and removed members change their owner, and their buckets move with them. A removed member
-    /// serves for one more second, so give all nodes the list within that time. This node always counts as a member.
+    /// Only the keys of added and removed members change their owner, and their buckets move with them. A
+    /// removed member serves for one more second, so give all nodes the list within that time. This node
+    /// always counts as a member.
     ///
     /// # Errors
     ///
@@ -99,11 +107,12 @@ impl Limiters {
         self.0.registry.set_members(members.into_iter().map(Into::into).collect())
     }
 
-    /// Waits until each limiter has fetched its buckets from the members that answer, and they know that it serves.
+    /// Waits until each limiter has fetched its buckets from the members that answer, and they know that it
+    /// serves.
     ///
-    /// Await it after creating the limiters and before serving requests. An earlier check that reaches its deadline uses this
-    /// node's share. It takes two round trips for each 2,048 keys of a member, and a second more if a member is silent. It
-    /// also returns after a stop, and is cancel safe.
+    /// Await it after creating the limiters and before serving requests. An earlier check that reaches its
+    /// deadline uses this node's share. It takes two round trips for each 2,048 keys of a member, and a
+    /// second more if a member is silent. It also returns after a stop, and is cancel safe.
     pub async fn ready(&self) {
         for limiter in self.0.registry.limiters() {
             limiter.wait_until(State::is_settled).await;

@@ -50,7 +50,8 @@ impl Owner {
         }
     }
 
-    /// Grants from this node's quota. It does so for any key, since the asking node may know more about the other nodes.
+    /// Grants from this node's quota. It does so for any key, since the asking node may know more about the
+    /// other nodes.
     pub(super) fn grant(&mut self, now: Time, ask: Ask) -> Grant {
         let local = self.peers.members().local();
         self.buckets.grant(now, ask, |key| self.peers.route(now, key) == Some(local))
@@ -170,7 +171,8 @@ impl Owner {
         }
     }
 
-    /// Takes a bucket of a node that leaves. If a third node serves the key, this node asks it to fetch the bucket.
+    /// Takes a bucket of a node that leaves. If a third node serves the key, this node asks it to fetch the
+    /// bucket.
     fn inherit(&mut self, now: Time, leaving: NodeId, quota: Quota, usage: Usage) {
         self.buckets.merge(now, quota, usage);
         let successor = self.peers.successors(usage.key).find(|node| *node != leaving);

@@ -1,7 +1,8 @@
 //! Which node serves a key, and the exchanges that keep this node's buckets in step with that.
 //!
-//! A key is served by the first node on the ring that is not skipped. Each planned move copies the buckets twice: first
-//! while the previous node still serves, however long that takes, and again at the switch, for what has changed since.
+//! A key is served by the first node on the ring that is not skipped. Each planned move copies the buckets
+//! twice: first while the previous node still serves, however long that takes, and again at the switch, for
+//! what has changed since.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,7 +55,8 @@ pub(super) struct Peer {
     notices: u64,
     /// The passes over its buckets that are due: the current one, and at most one more.
     fetches: u8,
-    /// How many of those passes `ready` waits for. It leaves out those that probes ask for, because probes can go on without end.
+    /// How many of those passes `ready` waits for. It leaves out those that probes ask for, because probes
+    /// can go on without end.
     awaited_fetches: u8,
     /// The first key of the current pass's next page.
     cursor: u64,

@@ -40,7 +40,8 @@ pub(super) enum Job {
     Exchange(NodeId),
 }
 
-/// The keys for the next requests to one node. It exists while its [`Job::Lease`] runs, or that node counts as slow.
+/// The keys for the next requests to one node. It exists while its [`Job::Lease`] runs, or that node counts
+/// as slow.
 #[derive(Default)]
 struct Queue {
     /// Each is in `leases`, so that table's capacity bounds them.
@@ -138,7 +139,8 @@ impl State {
         check
     }
 
-    /// Notes that a check of `key` has reached its deadline. Its request can still succeed, if it waited behind another.
+    /// Notes that a check of `key` has reached its deadline. Its request can still succeed, if it waited
+    /// behind another.
     pub(super) fn note_missed_deadline(&mut self, now: Time, key: u64) {
         let node = self.owner.peers.route(now, key);
         if let Some(queue) = node.and_then(|node| self.queues.get_mut(&node)) {
@@ -159,7 +161,8 @@ impl State {
         decision
     }
 
-    /// The next request to a node, whose result must be passed to [`complete`](Self::complete). `None` ends the job.
+    /// The next request to a node, whose result must be passed to [`complete`](Self::complete). `None` ends
+    /// the job.
     pub(super) fn next_request(&mut self, now: Time, node: NodeId) -> Option<Request> {
         let queue = self.queues.get_mut(&node)?;
         if queue.keys.is_empty() {
@@ -223,7 +226,8 @@ impl State {
         finding
     }
 
-    /// Acts on a change of the peers or of this node's phase: waiting checks go to the nodes that now serve their keys.
+    /// Acts on a change of the peers or of this node's phase: waiting checks go to the nodes that now serve
+    /// their keys.
     pub(super) fn reroute(&mut self, now: Time) {
         if self.is_stopped {
             return;
@@ -241,7 +245,8 @@ impl State {
         }
     }
 
-    /// Notes that a peer has started. It may have a higher quota than the node that has named the time of a key's next permit.
+    /// Notes that a peer has started. It may have a higher quota than the node that has named the time of a
+    /// key's next permit.
     pub(super) fn forget_exhaustion(&mut self) {
         for lease in self.leases.entries() {
             lease.forget_exhaustion();

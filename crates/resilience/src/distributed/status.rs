@@ -32,7 +32,8 @@ pub struct Problem {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Cause {
-    /// The request failed with this error, or the owner is starting or stopping. Its keys go to the next node on the ring.
+    /// The request failed with this error, or the owner is starting or stopping. Its keys go to the next node
+    /// on the ring.
     Unavailable(String),
     /// The owner has no limiter of this name. Its keys go to the next node on the ring.
     UnknownLimiter,
@@ -40,8 +41,9 @@ pub enum Cause {
     OtherQuota(Quota),
     /// The owner has another list of members, so some keys may have two owners. It still grants permits.
     OtherMembers,
-    /// The owner grants permits, but in the last 500 ms a check has reached its [`deadline`](super::Config::deadline) and
-    /// used this node's share. Raise the deadline above two round trips.
+    /// The owner grants permits, but in the last 500 ms a check has reached its
+    /// [`deadline`](super::Config::deadline) and used this node's share. Raise the deadline above two round
+    /// trips.
     Slow,
 }
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-/// How many entries a new key examines for eviction. With more than one, the table shrinks when the load falls.
+/// How many entries a new key examines for eviction. With more than one, the table shrinks when the load
+/// falls.
 const SWEEP_LENGTH: usize = 8;
 
 pub(super) struct Table<T> {
@@ -17,12 +18,14 @@ impl<T: Default> Table<T> {
         Self { entries: BTreeMap::new(), capacity, cursor: 0 }
     }
 
-    /// Returns the entry of `key`, or `None` if the key is new and the table is full. A new key evicts some unused entries.
+    /// Returns the entry of `key`, or `None` if the key is new and the table is full. A new key evicts some
+    /// unused entries.
     pub(super) fn find_or_add(&mut self, key: u64, is_unused: impl Fn(&T) -> bool) -> Option<&mut T> {
         self.find_or_add_within(self.capacity, key, is_unused)
     }
 
-    /// Like [`find_or_add`](Self::find_or_add) with twice the capacity, so that a full table has room for another's entries.
+    /// Like [`find_or_add`](Self::find_or_add) with twice the capacity, so that a full table has room for
+    /// another's entries.
     pub(super) fn find_or_adopt(&mut self, key: u64, is_unused: impl Fn(&T) -> bool) -> Option<&mut T> {
         self.find_or_add_within(2 * self.capacity, key, is_unused)
     }

@@ -89,7 +89,8 @@ impl Handler for Responder {
 impl Responder {
     async fn grant(&self, limiter_id: u64, request: &Request) -> Result<Response, Status> {
         let Some(limiter) = self.registry.find(limiter_id) else { return Ok(Response::UnknownLimiter) };
-        // While the buckets are on their way, no node has them. Half the deadline leaves the time to ask the next node.
+        // While the buckets are on their way, no node has them. Half the deadline leaves the time to ask the
+        // next node.
         let has_moved = |state: &State| {
             !matches!(state.owner.peers.phase(), Phase::Starting { has_stand_in: false } | Phase::HandingOver)
         };

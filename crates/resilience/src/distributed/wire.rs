@@ -1,7 +1,8 @@
 //! The request for permits and its response, in version 1.
 //!
-//! Integers are little-endian. A call's channel is the XXH3-64 hash of the limiter's name. That hash also seeds the hashes of
-//! the limiter's keys, which are their positions on a `Ring` of the members with the default config.
+//! Integers are little-endian. A call's channel is the XXH3-64 hash of the limiter's name. That hash also
+//! seeds the hashes of the limiter's keys, which are their positions on a `Ring` of the members with the
+//! default config.
 //!
 //! ```text
 //! request  = version:u8 quota count:u32 ask*
@@ -11,8 +12,8 @@
 //! grant    = ready:u32 reserved:u32 wait_nanos:u64 remaining:u32
 //! ```
 //!
-//! A grant whose fields are all 0 means that the owner's table has no room for the key. Only release 0.1.4 reserves
-//! permits, and only it refuses a request that names another quota.
+//! A grant whose fields are all 0 means that the owner's table has no room for the key. Only release 0.1.4
+//! reserves permits, and only it refuses a request that names another quota.
 
 pub(super) mod hand_over;
 
@@ -57,7 +58,8 @@ pub(super) enum Response {
 pub(super) struct Grant {
     /// Permits that can be used at once.
     pub(super) ready: u32,
-    /// Further permits, which release 0.1.4 reserves for a batch. This release asks it for no batches, and reserves none.
+    /// Further permits, which release 0.1.4 reserves for a batch. This release asks it for no batches, and
+    /// reserves none.
     pub(super) reserved: u32,
     /// The time until the first permit after the ready ones is due.
     pub(super) wait: Duration,
@@ -66,7 +68,8 @@ pub(super) struct Grant {
 }
 
 impl Grant {
-    /// The owner has no room for the key. A bucket never grants this: if it has no permit, its `wait` is above 0.
+    /// The owner has no room for the key. A bucket never grants this: if it has no permit, its `wait` is
+    /// above 0.
     pub(super) const TABLE_FULL: Self = Self { ready: 0, reserved: 0, wait: Duration::ZERO, remaining: 0 };
 }
 

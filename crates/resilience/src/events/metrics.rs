@@ -100,11 +100,11 @@ impl MetricsObserver {
         self
     }
 
-    /// Returns a listener for [`Breaker::with_listener`](crate::Breaker::with_listener) that exports the state and
-    /// transitions under `name`.
+    /// Returns a listener for [`Breaker::with_listener`](crate::Breaker::with_listener) that exports the
+    /// state and transitions under `name`.
     ///
-    /// The gauge reads closed until the first transition. It is set under a lock, so that the later of two concurrent
-    /// transitions wins. The metrics recorder must therefore not change the breaker's state.
+    /// The gauge reads closed until the first transition. It is set under a lock, so that the later of two
+    /// concurrent transitions wins. The metrics recorder must therefore not change the breaker's state.
     pub fn breaker_listener(name: &str) -> impl Fn(BreakerEvent) + Send + Sync + 'static {
         let state = gauge!("quorate_resilience_breaker_state", "breaker" => name.to_owned());
         let transitions = STATES.map(|(_, to)| {
@@ -114,8 +114,8 @@ impl MetricsObserver {
         move |event| {
             let Some(index) = STATES.iter().position(|(known, _)| *known == event.to) else { return };
             transitions[index].increment(1);
-            // Set the gauge under the lock, so that an older state cannot overwrite a newer one. A panicking recorder
-            // leaves the sequence number valid.
+            // Set the gauge under the lock, so that an older state cannot overwrite a newer one. A panicking
+            // recorder leaves the sequence number valid.
             let mut newest = newest.lock().unwrap_or_else(PoisonError::into_inner);
             // The numbers start again after 29 bits.
             if event.sequence > *newest || *newest - event.sequence > 1 << 28 {

@@ -12,11 +12,11 @@ pub struct HealthConfig {
     pub checks: Option<CheckConfig>,
     /// Passive outlier detection.
     pub outliers: OutlierConfig,
-    /// Time for a new or recovered endpoint to ramp from 10 % to full weight, up to 1 hour. Zero disables slow start.
-    /// Default: 30 s.
+    /// Time for a new or recovered endpoint to ramp from 10 % to full weight, up to 1 hour. Zero disables
+    /// slow start. Default: 30 s.
     pub slow_start: Duration,
-    /// Panic threshold: if a smaller fraction of endpoints is usable, all are used, on the assumption that the checks
-    /// or the network are at fault. Zero disables it. Default: 50 %.
+    /// Panic threshold: if a smaller fraction of endpoints is usable, all are used, on the assumption that
+    /// the checks or the network are at fault. Zero disables it. Default: 50 %.
     #[doc(alias("panic threshold"))]
     pub panic_below: Rate,
     /// Maximum endpoints, 1 to 100,000. Default: 10,000.
@@ -47,24 +47,24 @@ pub struct OutlierConfig {
     pub every: Duration,
     /// Failure rate per interval that ejects an endpoint. [`Rate::ZERO`] disables the rule. Default: 85 %.
     pub failure_rate: Rate,
-    /// Distance below the mean success rate that ejects an endpoint, in thousandths of a standard deviation, up to
-    /// 10,000. Needs five endpoints with `minimum_calls`. Zero disables the rule. Default: 1,900.
+    /// Distance below the mean success rate that ejects an endpoint, in thousandths of a standard deviation,
+    /// up to 10,000. Needs five endpoints with `minimum_calls`. Zero disables the rule. Default: 1,900.
     pub deviations: u32,
-    /// Minimum distance below the mean for the `deviations` rule. It prevents ejection for a single failure when all
-    /// other endpoints are perfect. Default: 5 %.
+    /// Minimum distance below the mean for the `deviations` rule. It prevents ejection for a single failure
+    /// when all other endpoints are perfect. Default: 5 %.
     pub least_distance: Rate,
     /// Calls per interval that an endpoint needs for the rate rules to apply, at least 1. Default: 100.
     pub minimum_calls: u64,
     /// Base ejection time, 1 ms to `eject_max`. Default: 30 s.
     ///
-    /// Repeated ejections last one, two, three times as long, up to `eject_max`. Each healthy interval (`every`) that
-    /// the endpoint spends wholly in service takes one step back. Active checks can end an ejection sooner; see
-    /// [`Health`](crate::Health#guarantees).
+    /// Repeated ejections last one, two, three times as long, up to `eject_max`. Each healthy interval
+    /// (`every`) that the endpoint spends wholly in service takes one step back. Active checks can end an
+    /// ejection sooner; see [`Health`](crate::Health#guarantees).
     pub eject_for: Duration,
     /// Maximum ejection time, up to 1 day. Default: 5 minutes.
     pub eject_max: Duration,
-    /// Maximum fraction of endpoints ejected at once, rounded down. A non-zero value allows at least one ejection if
-    /// there are two or more endpoints. Default: 10 %.
+    /// Maximum fraction of endpoints ejected at once, rounded down. A non-zero value allows at least one
+    /// ejection if there are two or more endpoints. Default: 10 %.
     pub ejected_max: Rate,
 }
 

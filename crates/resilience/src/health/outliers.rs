@@ -30,7 +30,8 @@ impl Health {
         for (node, endpoint) in &mut self.endpoints {
             // `worst` is still sorted by node.
             let is_outlier = worst.binary_search_by_key(node, |(node, _)| *node).is_ok();
-            // Too few calls to judge are healthy only if none failed. A quiet interval does not end a run of failures.
+            // Too few calls to judge are healthy only if none failed. A quiet interval does not end a run of
+            // failures.
             let has_no_failures = endpoint.failures == 0 && endpoint.failures_in_a_row == 0;
             endpoint.end_interval(if has_enough_calls(endpoint) { !is_outlier } else { has_no_failures });
         }

@@ -14,9 +14,9 @@ use crate::sync::{Mutex, hold};
 
 /// Creates a watch channel that publishes the latest value, such as endpoint health or server readiness.
 ///
-/// A new receiver treats the current value as seen. Receivers may skip intermediate values, so a slow one does not
-/// block the publisher. The channel stores one value, plus one waker per receiver. Values are compared, cloned and
-/// dropped with no lock held.
+/// A new receiver treats the current value as seen. Receivers may skip intermediate values, so a slow one
+/// does not block the publisher. The channel stores one value, plus one waker per receiver. Values are
+/// compared, cloned and dropped with no lock held.
 ///
 /// With the `stream` feature, a receiver is a `Stream`. [`EndpointChanges`] adapts one for a load balancer.
 ///
@@ -68,7 +68,8 @@ impl<T: Clone + PartialEq> ReadinessPublisher<T> {
                 let state = hold(&self.shared);
                 (state.value.clone(), state.version)
             };
-            // Comparing runs user code, so it happens outside the lock. If the version has changed meanwhile, compare again.
+            // Comparing runs user code, so it happens outside the lock. If the version has changed meanwhile,
+            // compare again.
             if *seen == *value {
                 return;
             }

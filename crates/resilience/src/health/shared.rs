@@ -15,7 +15,8 @@ use crate::error::ConfigError;
 use crate::readiness;
 use crate::sync::{Mutex, hold};
 
-/// A cloneable handle to [`Health`], with a [`HealthDriver`] that runs the health checks and publishes the results.
+/// A cloneable handle to [`Health`], with a [`HealthDriver`] that runs the health checks and publishes the
+/// results.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -37,7 +38,8 @@ use crate::sync::{Mutex, hold};
 ///
 /// # Cost
 ///
-/// That of [`Health`], under a short lock. The driver polls only woken checks, and builds a view only after a change.
+/// That of [`Health`], under a short lock. The driver polls only woken checks, and builds a view only after a
+/// change.
 #[doc(alias("health check"))]
 pub struct SharedHealth<C> {
     handle: Arc<Handle<C>>,
@@ -119,8 +121,8 @@ impl<C> SharedHealth<C> {
 impl<C: Timer> HealthDriver<C> {
     /// Runs health checks and publishes snapshots until the last [`SharedHealth`] is dropped.
     ///
-    /// `ask` checks one endpoint and resolves to `true` if it is healthy. Checks that time out are dropped. Checks run
-    /// concurrently, up to one per endpoint; new endpoints are checked immediately.
+    /// `ask` checks one endpoint and resolves to `true` if it is healthy. Checks that time out are dropped.
+    /// Checks run concurrently, up to one per endpoint; new endpoints are checked immediately.
     ///
     /// # Cancel safety
     ///
@@ -161,7 +163,8 @@ impl<C: Timer> HealthDriver<C> {
         .await;
     }
 
-    /// Publishes changes. Returns the due checks and the next wake-up time, or `None` if all handles are gone.
+    /// Publishes changes. Returns the due checks and the next wake-up time, or `None` if all handles are
+    /// gone.
     fn publish_and_collect_due(
         &self,
         now: Time,

@@ -12,8 +12,8 @@ use pin_project_lite::pin_project;
 pin_project! {
     /// A body that holds a guard, such as a permit, until it ends, fails or is dropped.
     ///
-    /// Frames and size hints pass through unchanged. The guard is released as the last frame is returned, or at once if
-    /// the body is empty. Holding a guard costs one allocation.
+    /// Frames and size hints pass through unchanged. The guard is released as the last frame is returned, or
+    /// at once if the body is empty. Holding a guard costs one allocation.
     ///
     /// ```
     /// use std::sync::Arc;

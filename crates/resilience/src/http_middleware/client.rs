@@ -58,11 +58,13 @@ const ATTEMPTS: u32 = 3;
 /// let client = ClientLayer::new().with_body(Body::new).layer(hyper);
 /// ```
 ///
-/// - A request is idempotent if its method is GET, HEAD, OPTIONS, TRACE, PUT or DELETE, or if it has an `Idempotency-Key`
-///   header. It is retried after an error, a timeout or a status that [`ByStatus`] calls transient.
-/// - If an idempotent request has no response after a third of its time, and at least 10 s, another attempt starts beside it.
-///   That hedge ends the call only with a success, or for a read with any answer that is not a failure. Ten successful calls
-///   pay for one hedge. The [manual](crate::manual::http#hedges) has the rules.
+/// - A request is idempotent if its method is GET, HEAD, OPTIONS, TRACE, PUT or DELETE, or if it has an
+///   `Idempotency-Key` header. It is retried after an error, a timeout or a status that [`ByStatus`] calls
+///   transient.
+/// - If an idempotent request has no response after a third of its time, and at least 10 s, another attempt
+///   starts beside it. That hedge ends the call only with a success, or for a read with any answer that is
+///   not a failure. Ten successful calls pay for one hedge. The [manual](crate::manual::http#hedges) has the
+///   rules.
 /// - Any other request is retried only with proof that it was not sent.
 /// - No retry starts before `Retry-After`. If that is too late, the response is returned at once.
 /// - When retries stop, the last response is returned as `Ok`, whatever its status.
@@ -75,8 +77,9 @@ const ATTEMPTS: u32 = 3;
 /// | `reqwest::Client` (feature `reqwest`) | this one | [`ClientError`] |
 /// | hyper with a body that is `Clone` | this one | [`CallError`] |
 ///
-/// In the last form, the proof is hyper's own connection error, a bare `io::Error` of kind `ConnectionRefused`, or
-/// [`NotSent`](crate::NotSent). A service between this layer and hyper must keep the request's extensions.
+/// In the last form, the proof is hyper's own connection error, a bare `io::Error` of kind
+/// `ConnectionRefused`, or [`NotSent`](crate::NotSent). A service between this layer and hyper must keep the
+/// request's extensions.
 #[doc(alias("retry", "Retry-After"))]
 #[derive(Clone, Debug)]
 pub struct ClientLayer {
@@ -95,7 +98,8 @@ pub struct ClientLayer {
 struct Defaults {
     /// For requests that bring their deadline.
     with_deadline: Pipelines,
-    /// For gRPC calls without a deadline. No retry starts after 30 s, so that `Retry-After` cannot hold a call for ever.
+    /// For gRPC calls without a deadline. No retry starts after 30 s, so that `Retry-After` cannot hold a
+    /// call for ever.
     without_deadline: Pipelines,
     tokens: Arc<HedgeTokens>,
 }
@@ -124,20 +128,21 @@ impl Pipelines {
 impl ClientLayer {
     /// Creates a layer that makes up to 3 attempts within 30 s, with the default backoff and retry budget.
     ///
-    /// The timeout of a reqwest request replaces the 30 s. So does a `grpc-timeout` with [`with_body`](Self::with_body), where a
-    /// gRPC call without one has no limit. Set a deadline on each unary call, and keepalive on the channel.
-    /// The layer has no circuit breaker, because one client may call many servers.
+    /// The timeout of a reqwest request replaces the 30 s. So does a `grpc-timeout` with
+    /// [`with_body`](Self::with_body), where a gRPC call without one has no limit. Set a deadline on each
+    /// unary call, and keepalive on the channel. The layer has no circuit breaker, because one client may
+    /// call many servers.
     ///
-    /// A call ends after 30 s even if the inner service, such as a `reqwest::Client`, has a longer timeout, because the layer
-    /// cannot see that. For more time, use [`with_timeout`](Self::with_timeout).
+    /// A call ends after 30 s even if the inner service, such as a `reqwest::Client`, has a longer timeout,
+    /// because the layer cannot see that. For more time, use [`with_timeout`](Self::with_timeout).
     pub fn new() -> Self {
         Self::with_defaults(None)
     }
 
     /// Like [`new`](Self::new), but all attempts end after `limit`, also those of a gRPC call.
     ///
-    /// A `grpc-timeout` replaces the limit, and so does a shorter timeout of a reqwest request. A longer one replaces only the
-    /// default of 30 s, whether or not you have set that here.
+    /// A `grpc-timeout` replaces the limit, and so does a shorter timeout of a reqwest request. A longer one
+    /// replaces only the default of 30 s, whether or not you have set that here.
     ///
     /// # Errors
     ///
@@ -167,7 +172,8 @@ impl ClientLayer {
         Self { defaults: Some(Arc::new(defaults)), limit, ..layer }
     }
 
-    /// Begins the route of a request that has `limit` for all attempts. The user's own stages get no hedges from the layer.
+    /// Begins the route of a request that has `limit` for all attempts. The user's own stages get no hedges
+    /// from the layer.
     fn route(&self, is_idempotent: bool, is_read: bool, limit: Option<Duration>) -> Route {
         let account = self.defaults.as_ref().map(|defaults| HedgeAccount::new(defaults.tokens.clone()));
         let is_hedged = is_idempotent && account.is_some();
@@ -177,10 +183,11 @@ impl ClientLayer {
 
     /// Creates a layer from your own stages, such as an attempt timeout or a circuit breaker.
     ///
-    /// The stages replace all defaults, including the hedges. A timeout after the retry stage cancels its attempt.
+    /// The stages replace all defaults, including the hedges. A timeout after the retry stage cancels its
+    /// attempt.
     ///
-    /// Leave out [`Stages::idempotent`], which the layer decides for each request. With it, POST and PATCH requests are
-    /// repeated too.
+    /// Leave out [`Stages::idempotent`], which the layer decides for each request. With it, POST and PATCH
+    /// requests are repeated too.
     ///
     /// # Errors
     ///
@@ -203,8 +210,8 @@ impl ClientLayer {
 
     /// Converts to a layer that takes any request body and replays it, up to a limit.
     ///
-    /// `wrap` makes the inner client's body type: pass `axum::body::Body::new`, `tonic::body::Body::new` for a tonic
-    /// channel, or `|body| body` for a hyper client that has no other use.
+    /// `wrap` makes the inner client's body type: pass `axum::body::Body::new`, `tonic::body::Body::new` for
+    /// a tonic channel, or `|body| body` for a hyper client that has no other use.
     pub fn with_body<B>(self, wrap: fn(ReplayBody) -> B) -> ReplayLayer<B> {
         ReplayLayer::new(self, wrap)
     }
@@ -260,8 +267,8 @@ where
     }
 }
 
-/// Asks hyper to report when the request gets a connection. Returns `None` if the caller has asked already, because a
-/// request has room for one listener.
+/// Asks hyper to report when the request gets a connection. Returns `None` if the caller has asked already,
+/// because a request has room for one listener.
 fn watch_connection<B>(request: &mut Request<B>) -> Option<CaptureConnection> {
     let theirs = std::mem::take(request.extensions_mut());
     let count = theirs.len();
@@ -284,8 +291,8 @@ impl<B> Judge<Response<B>, BoxError> for ByResponse {
             Ok(response) => return (self.classify)(response.status(), response.headers()),
             Err(error) => error,
         };
-        // A connection error may be that of a redirect's target. Then either hyper has connected before, or the error is
-        // wrapped by a client that hides its connections, such as reqwest.
+        // A connection error may be that of a redirect's target. Then either hyper has connected before, or
+        // the error is wrapped by a client that hides its connections, such as reqwest.
         let has_connected =
             self.connection.as_ref().is_none_or(|capture| capture.connection_metadata().is_some());
         let is_not_sent = !has_connected

@@ -1,12 +1,12 @@
 //! The `Forwarded` header of RFC 7239.
 //!
-//! It is parsed from the right. The left part may come from the client, whose unbalanced quote would otherwise swallow
-//! what the proxies appended.
+//! It is parsed from the right. The left part may come from the client, whose unbalanced quote would
+//! otherwise swallow what the proxies appended.
 
 use std::net::IpAddr;
 
-/// The `for` address of each element of one header line, last element first. It is `None` for an element that is
-/// malformed or names no address, as with `unknown` or an obfuscated identifier.
+/// The `for` address of each element of one header line, last element first. It is `None` for an element that
+/// is malformed or names no address, as with `unknown` or an obfuscated identifier.
 pub(super) fn hops(line: &[u8]) -> impl Iterator<Item = Option<IpAddr>> {
     rsplit_unquoted(line, b',').map(address)
 }
@@ -46,15 +46,16 @@ fn unescape(quoted: &[u8]) -> Option<Vec<u8>> {
     Some(plain)
 }
 
-/// Splits at each `separator` outside quoted strings, from the right. Parts are trimmed, and empty ones skipped.
+/// Splits at each `separator` outside quoted strings, from the right. Parts are trimmed, and empty ones
+/// skipped.
 fn rsplit_unquoted(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
     let mut rest = Some(text);
     let mut is_quoted = false;
     let parts = std::iter::from_fn(move || {
         let text = rest?;
         let at = (0..text.len()).rfind(|&at| {
-            // Read from the right, a quoted string ends at its opening quote. That one follows `=`, so a quote that follows a
-            // backslash is an escaped one inside the string.
+            // Read from the right, a quoted string ends at its opening quote. That one follows `=`, so a
+            // quote that follows a backslash is an escaped one inside the string.
             if text[at] == b'"' && !(is_quoted && text[..at].ends_with(b"\\")) {
                 is_quoted = !is_quoted;
             }

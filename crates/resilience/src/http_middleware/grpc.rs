@@ -11,11 +11,13 @@ use super::status::classify;
 use crate::pipeline::{CallError, CallErrorKind, Judge, Verdict};
 use crate::retry::Failure;
 
-/// A result classifier for the methods of a generated tonic client, for [`Call::classify_with`](crate::Call::classify_with).
+/// A result classifier for the methods of a generated tonic client, for
+/// [`Call::classify_with`](crate::Call::classify_with).
 ///
-/// It classifies the server's status as [`ByStatus`](super::ByStatus) does, and obeys `grpc-retry-pushback-ms`. So
-/// `NOT_FOUND` is not retried, and is a success for a circuit breaker. A broken connection is a transient failure. A
-/// failure to connect is not done, so it is retried even if the pipeline is not idempotent.
+/// It classifies the server's status as [`ByStatus`](super::ByStatus) does, and obeys
+/// `grpc-retry-pushback-ms`. So `NOT_FOUND` is not retried, and is a success for a circuit breaker. A broken
+/// connection is a transient failure. A failure to connect is not done, so it is retried even if the pipeline
+/// is not idempotent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ByGrpcStatus;
 

@@ -22,10 +22,10 @@ use crate::pipeline::{CallError, CallErrorKind, Pipeline, StageError, Stages};
 
 /// A tower layer that limits concurrent requests, and answers the excess with 503 and `Retry-After`.
 ///
-/// A gRPC request gets `UNAVAILABLE`. All services and clones of one layer share its limit, so on an axum router it
-/// covers all routes together. Add [`until_body_ends`](Self::until_body_ends) so that a request counts while its
-/// response body is sent. Without it the body type is unchanged, and a request counts only until its response head is
-/// ready. See the [module documentation](super#example) for an example.
+/// A gRPC request gets `UNAVAILABLE`. All services and clones of one layer share its limit, so on an axum
+/// router it covers all routes together. Add [`until_body_ends`](Self::until_body_ends) so that a request
+/// counts while its response body is sent. Without it the body type is unchanged, and a request counts only
+/// until its response head is ready. See the [module documentation](super#example) for an example.
 #[doc(alias("503", "ConcurrencyLimit", "overload"))]
 #[derive(Clone, Debug)]
 pub struct LoadShedLayer(OnceLayer<TokioClock, ByServerStatus, ()>);

@@ -11,8 +11,8 @@ use super::forwarded;
 
 /// The reverse proxies whose `X-Forwarded-For` or `Forwarded` header is believed. The default is none.
 ///
-/// Any client can send these headers, so only the entries that your own proxies appended are read. Each listed proxy
-/// must append its peer's address. Only `X-Forwarded-For` is read, unless you choose
+/// Any client can send these headers, so only the entries that your own proxies appended are read. Each
+/// listed proxy must append its peer's address. Only `X-Forwarded-For` is read, unless you choose
 /// [`using_forwarded`](Self::using_forwarded). `X-Real-IP` is ignored.
 ///
 /// ```
@@ -54,9 +54,11 @@ impl TrustedProxies {
         Ok(Self { networks: Networks::parse("trusted proxy", networks)?, uses_forwarded: false })
     }
 
-    /// Reads `Forwarded` (RFC 7239) instead of `X-Forwarded-For`. Choose the header that your proxies append to.
+    /// Reads `Forwarded` (RFC 7239) instead of `X-Forwarded-For`. Choose the header that your proxies append
+    /// to.
     ///
-    /// There is no fallback from one to the other, because a proxy passes on the other header as the client wrote it.
+    /// There is no fallback from one to the other, because a proxy passes on the other header as the client
+    /// wrote it.
     ///
     /// ```
     /// use quorate_resilience::http_middleware::TrustedProxies;
@@ -75,9 +77,9 @@ impl TrustedProxies {
 
     /// Returns the address of the client of a request that arrived from `peer`.
     ///
-    /// Starting at `peer`, it follows the header from right to left and returns the first address that is not trusted.
-    /// If the entries end, or one is malformed or hides its address, it returns the last address reached. An IPv4-mapped
-    /// address is returned as IPv4.
+    /// Starting at `peer`, it follows the header from right to left and returns the first address that is not
+    /// trusted. If the entries end, or one is malformed or hides its address, it returns the last address
+    /// reached. An IPv4-mapped address is returned as IPv4.
     pub fn client_ip(&self, peer: IpAddr, headers: &HeaderMap) -> IpAddr {
         let lines = |name| headers.get_all(name).into_iter().rev().map(HeaderValue::as_bytes);
         if self.uses_forwarded {

@@ -25,16 +25,17 @@ use crate::error::ConfigError;
 use crate::rate_limit::{IpPrefix, KeyedLimiter, KeysFull, LimiterKey, Quota};
 use crate::seed;
 
-/// A tower layer that gives each client its own rate limit, and answers the excess with 429 and `Retry-After`.
+/// A tower layer that gives each client its own rate limit, and answers the excess with 429 and
+/// `Retry-After`.
 ///
-/// A gRPC request gets `RESOURCE_EXHAUSTED` and `grpc-retry-pushback-ms`. All services and clones of one layer share its
-/// limits. With the feature `distributed`, the method of that name extends them to all instances of a service. See the
-/// [module documentation](super#example) for an example.
+/// A gRPC request gets `RESOURCE_EXHAUSTED` and `grpc-retry-pushback-ms`. All services and clones of one
+/// layer share its limits. With the feature `distributed`, the method of that name extends them to all
+/// instances of a service. See the [module documentation](super#example) for an example.
 ///
 /// # Cost
 ///
-/// A [`KeyedLimiter`] of 2 MiB, for 65,536 clients whose burst has not refilled. Further clients share one quota; see
-/// [`with_capacity`](Self::with_capacity).
+/// A [`KeyedLimiter`] of 2 MiB, for 65,536 clients whose burst has not refilled. Further clients share one
+/// quota; see [`with_capacity`](Self::with_capacity).
 #[doc(alias("429", "throttle", "governor"))]
 #[derive(Clone)]
 pub struct RateLimitLayer(Arc<Limits>);
@@ -49,7 +50,8 @@ struct Limits {
     policy: Option<Policy>,
 }
 
-/// Finds a request's client, or `None` if its peer address is missing. It takes the seed of the limiter's hashes.
+/// Finds a request's client, or `None` if its peer address is missing. It takes the seed of the limiter's
+/// hashes.
 type Identify = dyn Fn(u64, &Parts) -> Option<Client> + Send + Sync;
 type Exemption = dyn Fn(&Parts) -> bool + Send + Sync;
 
@@ -62,8 +64,8 @@ struct Client {
 impl RateLimitLayer {
     /// Limits each IPv4 address and each IPv6 /64 network. No header is believed.
     ///
-    /// `peer` reads the peer's address from the request extension in which the server stores it. A request without one
-    /// gets 500, with an `x-error` header that says so.
+    /// `peer` reads the peer's address from the request extension in which the server stores it. A request
+    /// without one gets 500, with an `x-error` header that says so.
     ///
     /// | Server | `peer` |
     /// |---|---|
@@ -71,8 +73,8 @@ impl RateLimitLayer {
     /// | tonic | `TcpConnectInfo::remote_addr` |
     /// | hyper, after you insert the address | `\|peer: &SocketAddr\| *peer` |
     ///
-    /// With the feature `axum`, a `MockConnectInfo<SocketAddr>` stands in for a missing `ConnectInfo<SocketAddr>`, as it
-    /// does for axum's extractor.
+    /// With the feature `axum`, a `MockConnectInfo<SocketAddr>` stands in for a missing
+    /// `ConnectInfo<SocketAddr>`, as it does for axum's extractor.
     pub fn per_ip<T, A>(quota: Quota, peer: impl Fn(&T) -> A + Send + Sync + 'static) -> Self
     where
         T: Send + Sync + 'static,
@@ -81,7 +83,8 @@ impl RateLimitLayer {
         Self::per_ip_behind(TrustedProxies::default(), quota, peer)
     }
 
-    /// Like [`per_ip`](Self::per_ip), but takes the address from a forwarding header if the peer is one of `proxies`.
+    /// Like [`per_ip`](Self::per_ip), but takes the address from a forwarding header if the peer is one of
+    /// `proxies`.
     pub fn per_ip_behind<T, A>(
         proxies: TrustedProxies,
         quota: Quota,
@@ -103,7 +106,8 @@ impl RateLimitLayer {
 
     /// Limits each key, such as a user name or API key. Requests without a key share one quota.
     ///
-    /// Authenticate the key in an outer layer. Otherwise a client gets a new quota with each key that it makes up.
+    /// Authenticate the key in an outer layer. Otherwise a client gets a new quota with each key that it
+    /// makes up.
     ///
     /// ```
     /// use quorate_resilience::http_middleware::RateLimitLayer;
@@ -125,7 +129,8 @@ impl RateLimitLayer {
         })
     }
 
-    /// Sizes the table for `keys` active clients, at 32 bytes each. It no longer shares limits with earlier clones.
+    /// Sizes the table for `keys` active clients, at 32 bytes each. It no longer shares limits with earlier
+    /// clones.
     ///
     /// # Errors
     ///
@@ -155,11 +160,11 @@ impl RateLimitLayer {
         self.change(|limits| limits.exemptions.push(Arc::new(is_exempt)))
     }
 
-    /// Exempts clients in the given addresses and CIDR networks. A [`per_key`](Self::per_key) layer knows no addresses,
-    /// so there it exempts none.
+    /// Exempts clients in the given addresses and CIDR networks. A [`per_key`](Self::per_key) layer knows no
+    /// addresses, so there it exempts none.
     ///
-    /// Behind trusted proxies, the address from [`TrustedProxies::client_ip`] is compared. That is the proxy's own if it
-    /// names no client, so exempting a proxy is safe only if it names each one.
+    /// Behind trusted proxies, the address from [`TrustedProxies::client_ip`] is compared. That is the
+    /// proxy's own if it names no client, so exempting a proxy is safe only if it names each one.
     ///
     /// # Errors
     ///
@@ -172,15 +177,17 @@ impl RateLimitLayer {
         Ok(self.change(|limits| limits.exempt_networks.push(networks)))
     }
 
-    /// Adds the `RateLimit` and `RateLimit-Policy` headers of the IETF draft to responses, including rejections.
+    /// Adds the `RateLimit` and `RateLimit-Policy` headers of the IETF draft to responses, including
+    /// rejections.
     ///
     /// ```text
     /// RateLimit-Policy: "10-per-1s";q=10;w=1
     /// RateLimit: "10-per-1s";r=19;t=1
     /// ```
     ///
-    /// `q` permits per `w` seconds is the sustained rate. `r` is what remains of the client's burst, and `t` the seconds
-    /// until it gains a permit, rounded up. Admitted clients beyond the table's capacity get no headers.
+    /// `q` permits per `w` seconds is the sustained rate. `r` is what remains of the client's burst, and `t`
+    /// the seconds until it gains a permit, rounded up. Admitted clients beyond the table's capacity get no
+    /// headers.
     #[doc(alias("RateLimit", "X-RateLimit-Remaining"))]
     #[must_use]
     pub fn with_quota_headers(self) -> Self {

@@ -17,8 +17,8 @@ type Check = dyn Fn() -> BoxFuture<Result<(), String>> + Send + Sync;
 
 /// A tower service that answers 200 if all its named checks pass, and 503 otherwise.
 ///
-/// Each request runs all checks concurrently. The body has one line per check, such as `database: ok`, `cache: failed` or
-/// `queue: timed out`. See the [module documentation](super#example) for an example.
+/// Each request runs all checks concurrently. The body has one line per check, such as `database: ok`,
+/// `cache: failed` or `queue: timed out`. See the [module documentation](super#example) for an example.
 ///
 /// Use it as a readiness probe, not as a liveness probe: restarting a process does not repair its database.
 #[doc(alias("health check", "readyz", "probe"))]
@@ -50,13 +50,15 @@ impl ReadinessEndpoint {
         self
     }
 
-    /// Sets the time allowed for each check. The default, 800 ms, fits within Kubernetes' default probe timeout of 1 s.
+    /// Sets the time allowed for each check. The default, 800 ms, fits within Kubernetes' default probe
+    /// timeout of 1 s.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
-    /// Adds each error's text to the body. It is off by default, because errors can contain addresses and passwords.
+    /// Adds each error's text to the body. It is off by default, because errors can contain addresses and
+    /// passwords.
     #[must_use]
     pub fn with_error_details(self) -> Self {
         Self { shows_errors: true, ..self }

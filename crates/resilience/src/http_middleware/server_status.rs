@@ -6,13 +6,15 @@ use super::ByStatus;
 use crate::error::Rejected;
 use crate::pipeline::{Judge, Verdict};
 
-/// A result classifier for a layer around a server's own handlers. [`LoadShedLayer`](super::LoadShedLayer) uses it.
+/// A result classifier for a layer around a server's own handlers. [`LoadShedLayer`](super::LoadShedLayer)
+/// uses it.
 ///
-/// One client must not lower an adaptive limit or open a circuit breaker for all. So it differs from [`ByStatus`] in
-/// not counting these responses as failures:
+/// One client must not lower an adaptive limit or open a circuit breaker for all. So it differs from
+/// [`ByStatus`] in not counting these responses as failures:
 ///
 /// - any 4xx, including 408 and 429;
-/// - gRPC `RESOURCE_EXHAUSTED`, a user's quota, and `DEADLINE_EXCEEDED`, which depends on the client's deadline;
+/// - gRPC `RESOURCE_EXHAUSTED`, a user's quota, and `DEADLINE_EXCEEDED`, which depends on the client's
+///   deadline;
 /// - a rejection by an inner layer, such as one route's own limit.
 ///
 /// A handler reports overload with 503 or `UNAVAILABLE`.

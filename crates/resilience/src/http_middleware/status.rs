@@ -10,7 +10,8 @@ use crate::pipeline::{Judge, Verdict};
 use crate::retry::{Failure, Hint};
 use crate::route::{Answer, Standing};
 
-/// A result classifier for HTTP and gRPC responses, for [`PipelineLayer::classify`](crate::PipelineLayer::classify).
+/// A result classifier for HTTP and gRPC responses, for
+/// [`PipelineLayer::classify`](crate::PipelineLayer::classify).
 ///
 /// | HTTP status | gRPC status | Verdict |
 /// |---|---|---|
@@ -20,16 +21,18 @@ use crate::route::{Answer, Standing};
 /// | | `UNKNOWN`, `DEADLINE_EXCEEDED`, `INTERNAL`, `DATA_LOSS` | permanent failure |
 /// | other 4xx, 501, 505 | others | [`Verdict::IGNORE`]: not retried, and a success for a circuit breaker |
 ///
-/// An `Err` is a transient failure. Each failure has an unknown outcome, because no status proves that a request had no
-/// effect. `Retry-After` and `grpc-retry-pushback-ms` become its [`Hint`]. A date is taken relative to the response's
-/// `Date`, so clock skew does not matter. A pipeline does not see a gRPC status in trailers.
+/// An `Err` is a transient failure. Each failure has an unknown outcome, because no status proves that a
+/// request had no effect. `Retry-After` and `grpc-retry-pushback-ms` become its [`Hint`]. A date is taken
+/// relative to the response's `Date`, so clock skew does not matter. A pipeline does not see a gRPC status in
+/// trailers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ByStatus;
 
 /// Classifies a response by its status and its headers or trailers. The default is [`ByStatus::classify`].
 ///
-/// A transient failure is retried if the request is idempotent, or if its outcome is [`NotDone`](Outcome::NotDone). Each
-/// failure counts for circuit breakers. Unless it is 408, 429 or `RESOURCE_EXHAUSTED`, it can also eject a backend.
+/// A transient failure is retried if the request is idempotent, or if its outcome is
+/// [`NotDone`](Outcome::NotDone). Each failure counts for circuit breakers. Unless it is 408, 429 or
+/// `RESOURCE_EXHAUSTED`, it can also eject a backend.
 ///
 /// ```
 /// use quorate_resilience::http_middleware::{ByStatus, ClientLayer};
@@ -66,8 +69,8 @@ pub fn is_throttled(status: StatusCode, headers: &HeaderMap) -> bool {
 
 /// Decides what a response with this `verdict` may do among the concurrent attempts of its call.
 ///
-/// A classifier says what to retry, so a proxy's may pass on 429 like any answer. A response therefore ends the call at once only
-/// if [`ByStatus`] finds no failure either.
+/// A classifier says what to retry, so a proxy's may pass on 429 like any answer. A response therefore ends
+/// the call at once only if [`ByStatus`] finds no failure either.
 pub fn weigh(verdict: Verdict, status: StatusCode, headers: &HeaderMap, is_read: bool) -> Answer {
     let by_status = ByStatus::classify(status, headers);
     let grpc_status = text(headers, "grpc-status");
@@ -80,7 +83,8 @@ pub fn weigh(verdict: Verdict, status: StatusCode, headers: &HeaderMap, is_read:
         // The write is still to be done elsewhere.
         _ if matches!(status.as_u16(), 307 | 308) => Standing::Final,
         (_, Verdict::Success) => Standing::Decisive,
-        // Another attempt may hold, or have changed, the resource. That may be a later one, if this one waited in a queue.
+        // Another attempt may hold, or have changed, the resource. That may be a later one, if this one
+        // waited in a queue.
         _ if matches!(status.as_u16(), 404 | 409 | 410 | 412) => Standing::Conflict,
         // gRPC's NOT_FOUND, ALREADY_EXISTS, FAILED_PRECONDITION and ABORTED say the same.
         _ if matches!(grpc_status, Some("5" | "6" | "9" | "10")) => Standing::Conflict,

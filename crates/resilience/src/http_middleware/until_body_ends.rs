@@ -19,15 +19,15 @@ use crate::pipeline::{Call, Operation, Pipeline};
 
 /// A layer whose requests count until their response body ends, fails or is dropped.
 ///
-/// [`LoadShedLayer::until_body_ends`], [`PipelineLayer::until_body_ends`] and [`OnceLayer::until_body_ends`] create it.
-/// The response body becomes a [`GuardedBody`], which axum, hyper and tonic accept.
+/// [`LoadShedLayer::until_body_ends`], [`PipelineLayer::until_body_ends`] and [`OnceLayer::until_body_ends`]
+/// create it. The response body becomes a [`GuardedBody`], which axum, hyper and tonic accept.
 ///
 /// Bulkheads, load-shedding queues and adaptive limits hold their permits for the body; see
-/// [`Gate::keep`](crate::Gate::keep). Timeouts, latency samples and circuit-breaker probes still end at the response head,
-/// so a long download neither times out nor lowers an adaptive limit.
+/// [`Gate::keep`](crate::Gate::keep). Timeouts, latency samples and circuit-breaker probes still end at the
+/// response head, so a long download neither times out nor lowers an adaptive limit.
 ///
-/// A connection that was upgraded, such as a WebSocket, does not count. A response that is classified as a failure holds
-/// only the permits of stages before any retry or hedge stage.
+/// A connection that was upgraded, such as a WebSocket, does not count. A response that is classified as a
+/// failure holds only the permits of stages before any retry or hedge stage.
 #[doc(alias("streaming"))]
 #[derive(Clone, Debug)]
 pub struct UntilBodyEndsLayer<L>(L);

@@ -6,8 +6,8 @@ use quorate_core::Time;
 
 use crate::error::ConfigError;
 
-/// CoDel (controlled delay; Nichols and Jacobson, 2012; RFC 8289): decides when to drop from a queue with persistent
-/// delay.
+/// CoDel (controlled delay; Nichols and Jacobson, 2012; RFC 8289): decides when to drop from a queue with
+/// persistent delay.
 ///
 /// ```
 /// use std::time::Duration;

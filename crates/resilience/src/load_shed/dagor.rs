@@ -12,12 +12,13 @@ use crate::sync::{AtomicU64, Ordering, try_hold};
 
 /// Priority-based load shedding by queueing delay: WeChat's DAGOR (Zhou et al., 2018, sections 4.1 and 4.2).
 ///
-/// Each call has a [`level`](Self::level) made of a business priority and a user priority. Rotate user priorities
-/// hourly, so that the same users are not always shed.
+/// Each call has a [`level`](Self::level) made of a business priority and a user priority. Rotate user
+/// priorities hourly, so that the same users are not always shed.
 ///
-/// By default, the first call after 1 s or 2,000 calls updates the admission threshold. If mean queueing delay exceeds
-/// 20 ms, it admits 5 % fewer calls. Otherwise it admits a further 1 % of arrivals. It reopens at most 1 % of the
-/// levels without arrivals at a time, because clients that know [`served_below`](Self::served_below) hide their demand.
+/// By default, the first call after 1 s or 2,000 calls updates the admission threshold. If mean queueing
+/// delay exceeds 20 ms, it admits 5 % fewer calls. Otherwise it admits a further 1 % of arrivals. It reopens
+/// at most 1 % of the levels without arrivals at a time, because clients that know
+/// [`served_below`](Self::served_below) hide their demand.
 ///
 /// ```
 /// use std::time::Duration;
@@ -40,8 +41,8 @@ use crate::sync::{AtomicU64, Ordering, try_hold};
 ///
 /// # Cost
 ///
-/// 64 KiB. A decision is a few loads and three atomic additions. Once per window, one thread scans 8,192 counters
-/// without blocking others.
+/// 64 KiB. A decision is a few loads and three atomic additions. Once per window, one thread scans 8,192
+/// counters without blocking others.
 #[doc(alias("overload control"))]
 pub struct Dagor {
     config: DagorConfig,
@@ -174,7 +175,8 @@ impl Dagor {
         self.close_window(now);
     }
 
-    /// Returns the threshold below which levels are admitted. Send it to clients so that they can shed calls early.
+    /// Returns the threshold below which levels are admitted. Send it to clients so that they can shed calls
+    /// early.
     pub fn served_below(&self) -> u16 {
         u16::try_from(self.served_below.load(Ordering::Relaxed)).unwrap_or(u16::MAX)
     }

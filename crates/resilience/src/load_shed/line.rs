@@ -18,9 +18,9 @@ use crate::turns::Turns;
 /// Load shedding for a server: a concurrency limit with a [`ShedQueue`] as its wait queue, for
 /// [`Stages::shedding`](crate::Stages::shedding).
 ///
-/// Calls queue by [`Caller::priority`] and get a rejection if they are shed. The expected service time is the median
-/// latency of successes over the last 30 to 60 s. To detect recovery while idle, it uses the last call's latency if
-/// that is lower, and admits a trial call after one median of idle time.
+/// Calls queue by [`Caller::priority`] and get a rejection if they are shed. The expected service time is the
+/// median latency of successes over the last 30 to 60 s. To detect recovery while idle, it uses the last
+/// call's latency if that is lower, and admits a trial call after one median of idle time.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]

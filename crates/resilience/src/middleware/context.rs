@@ -8,8 +8,8 @@ use crate::timeout::Deadline;
 
 /// Propagates the tenant, priority and deadline between requests and a pipeline.
 ///
-/// `()` propagates nothing. A closure with the signature of [`read`](Self::read) only reads. A `(read, write)` pair of
-/// closures does both.
+/// `()` propagates nothing. A closure with the signature of [`read`](Self::read) only reads. A
+/// `(read, write)` pair of closures does both.
 pub trait RequestContext<Req> {
     /// Extracts the caller and deadline from a request. `now` is the pipeline's current time.
     fn read(&self, now: Time, request: &Req) -> (Caller, Deadline);

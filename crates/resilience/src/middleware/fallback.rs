@@ -14,7 +14,8 @@ use crate::clock::Timer;
 use crate::fallback::FallbackCall;
 use crate::pipeline::{CallError, Judge, Pipeline};
 
-/// A tower layer with a fallback, created by [`PipelineLayer::with_fallback`](crate::PipelineLayer::with_fallback).
+/// A tower layer with a fallback, created by
+/// [`PipelineLayer::with_fallback`](crate::PipelineLayer::with_fallback).
 #[derive(Clone)]
 pub struct FallbackLayer<L, F> {
     inner: L,

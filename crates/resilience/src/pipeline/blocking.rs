@@ -14,9 +14,9 @@ use crate::timeout::Deadline;
 impl<C: Clock> Pipeline<C> {
     /// Runs a blocking operation through the stages. `wait` performs delays; pass `std::thread::sleep`.
     ///
-    /// The pipeline cannot interrupt `op`, which must enforce [`CallContext::deadline`] itself, for example with socket
-    /// timeouts. A late success is still returned. No hedges are sent. A queued call polls, with pauses of up to
-    /// 1 ms.
+    /// The pipeline cannot interrupt `op`, which must enforce [`CallContext::deadline`] itself, for example
+    /// with socket timeouts. A late success is still returned. No hedges are sent. A queued call polls, with
+    /// pauses of up to 1 ms.
     ///
     /// Any `Err` counts as a server failure. If callers can cause errors, classify them with
     /// [`call_blocking_with`](Self::call_blocking_with).

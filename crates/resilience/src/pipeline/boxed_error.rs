@@ -8,10 +8,12 @@ use super::{CallError, CallErrorKind};
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
-/// A [`CallError`] whose [`source`](Error::source) is the operation's error itself, so that each cause can be downcast.
+/// A [`CallError`] whose [`source`](Error::source) is the operation's error itself, so that each cause can be
+/// downcast.
 ///
-/// Use it where errors are told apart by walking `source`, as tonic's `Status::from_error` does. Around a tower layer,
-/// add `ServiceBuilder::map_err(BoxCallError::from)`. It dereferences to the `CallError`, and has the same message.
+/// Use it where errors are told apart by walking `source`, as tonic's `Status::from_error` does. Around a
+/// tower layer, add `ServiceBuilder::map_err(BoxCallError::from)`. It dereferences to the `CallError`, and
+/// has the same message.
 ///
 /// | The last attempt | `source` |
 /// |---|---|

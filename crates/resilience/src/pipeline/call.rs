@@ -26,8 +26,9 @@ use crate::timeout::Deadline;
 impl<C: Timer> Pipeline<C> {
     /// Runs an async operation through the stages, invoking `op` once per attempt or hedge.
     ///
-    /// Before awaiting, you can set a deadline with [`Call::until`] and a classifier with [`Call::classify`]. By default
-    /// an `Err` has an unknown outcome, so it is retried only with [`Stages::idempotent`](super::Stages::idempotent).
+    /// Before awaiting, you can set a deadline with [`Call::until`] and a classifier with [`Call::classify`].
+    /// By default an `Err` has an unknown outcome, so it is retried only with
+    /// [`Stages::idempotent`](super::Stages::idempotent).
     ///
     /// ```
     /// use std::io;
@@ -42,8 +43,8 @@ impl<C: Timer> Pipeline<C> {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future drops the operation and releases its probe slots and concurrency permits, without recording
-    /// a result.
+    /// Dropping the future drops the operation and releases its probe slots and concurrency permits, without
+    /// recording a result.
     pub fn call<Op, Fut, T, E>(&self, op: Op) -> Call<&Self, C, Op, ByResult>
     where
         Op: FnMut(CallContext) -> Fut,
@@ -66,8 +67,8 @@ impl<C: Timer> Pipeline<C> {
     }
 }
 
-/// An async operation, started once per attempt or hedge. Closures from [`CallContext`] to a future of a `Result`
-/// implement it.
+/// An async operation, started once per attempt or hedge. Closures from [`CallContext`] to a future of a
+/// `Result` implement it.
 pub trait Operation {
     /// The success type.
     type Output;
@@ -92,7 +93,8 @@ pub trait Operation {
     /// Releases capacity that was reserved or requested for a request that does not start now.
     fn stand_back(&mut self) {}
 
-    /// Returns whether the operation can start only once. If so, it is not hedged, nor retried after it has started.
+    /// Returns whether the operation can start only once. If so, it is not hedged, nor retried after it has
+    /// started.
     fn is_once(&self) -> bool {
         false
     }
@@ -322,8 +324,8 @@ where
         self.classify_with(judge)
     }
 
-    /// Sets any [`Judge`], such as [`ByCallError`](crate::ByCallError), as the result classifier. For closures,
-    /// [`classify`](Self::classify) infers the argument type.
+    /// Sets any [`Judge`], such as [`ByCallError`](crate::ByCallError), as the result classifier. For
+    /// closures, [`classify`](Self::classify) infers the argument type.
     #[doc(alias = "judged_by")]
     pub fn classify_with<J2>(self, judge: J2) -> Call<P, C, Op, J2>
     where
@@ -353,8 +355,8 @@ where
 
     /// Runs the call and, if it fails, a fallback, such as a [`LastGood`](crate::LastGood) lookup.
     ///
-    /// The fallback also runs for [`CallErrorKind::BadAnswer`](crate::CallErrorKind::BadAnswer). It declines by
-    /// returning the error. To cover all calls, use [`Pipeline::with_fallback`].
+    /// The fallback also runs for [`CallErrorKind::BadAnswer`](crate::CallErrorKind::BadAnswer). It declines
+    /// by returning the error. To cover all calls, use [`Pipeline::with_fallback`].
     ///
     /// # Cancel safety
     ///

@@ -26,7 +26,8 @@ impl<E> LastFailure<E> {
 impl<E: fmt::Debug + fmt::Display + 'static> LastFailure<E> {
     pub(super) fn causes(&self) -> Option<&(dyn Error + 'static)> {
         let error: &dyn Any = self.error()?;
-        // A boxed error is its own root cause if it has no other. Skipping it would leave nothing to downcast.
+        // A boxed error is its own root cause if it has no other. Skipping it would leave nothing to
+        // downcast.
         if let Some(boxed) = error.downcast_ref::<Box<dyn Error + Send + Sync>>() {
             boxed.source().or(Some(&**boxed))
         } else if let Some(boxed) = error.downcast_ref::<Box<dyn Error>>() {
@@ -54,7 +55,8 @@ fn describe_causes(error: &(impl fmt::Debug + fmt::Display)) -> Option<String> {
     if long != message {
         return Some(long.strip_prefix(&format!("{message}: ")).unwrap_or(&long).to_owned());
     }
-    // Strings, numbers and unit variants contain no other error. Neither does a message followed by a backtrace.
+    // Strings, numbers and unit variants contain no other error. Neither does a message followed by a
+    // backtrace.
     let debug = format!("{error:?}");
     let is_message =
         debug == message || debug.starts_with('"') || debug.starts_with(&format!("{message}\n\nStack"));

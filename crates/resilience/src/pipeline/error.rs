@@ -15,8 +15,8 @@ use crate::timeout::Deadline;
 
 /// The error of a call through a [`Pipeline`](crate::Pipeline).
 ///
-/// [`kind`](Self::kind) describes the last attempt, [`outcome`](Self::outcome) says whether any attempt may have taken
-/// effect, and [`not_retried`](Self::not_retried) says why retries stopped.
+/// [`kind`](Self::kind) describes the last attempt, [`outcome`](Self::outcome) says whether any attempt may
+/// have taken effect, and [`not_retried`](Self::not_retried) says why retries stopped.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -66,12 +66,13 @@ pub enum CallErrorKind<E> {
     },
     /// The operation returned an error.
     Failed(E),
-    /// An `Ok` response was classified as a failure. Only fallbacks see this; if one declines, the call returns the
-    /// response.
+    /// An `Ok` response was classified as a failure. Only fallbacks see this; if one declines, the call
+    /// returns the response.
     BadAnswer,
 }
 
-/// The [`source`](Error::source) of a [`CallError`] whose last attempt timed out. The call may have taken effect.
+/// The [`source`](Error::source) of a [`CallError`] whose last attempt timed out. The call may have taken
+/// effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the time limit elapsed")]
 #[non_exhaustive]
@@ -110,9 +111,9 @@ impl<E> CallError<E> {
 
     /// Returns the operation's most recent error, even if its retry was rejected.
     ///
-    /// An error may own a resource such as a pooled connection. It is therefore dropped when the retry is admitted or
-    /// queued, or at once if a hedge is in flight. If that later request times out, this returns the error only if its
-    /// type has no destructor.
+    /// An error may own a resource such as a pooled connection. It is therefore dropped when the retry is
+    /// admitted or queued, or at once if a hedge is in flight. If that later request times out, this returns
+    /// the error only if its type has no destructor.
     pub fn inner(&self) -> Option<&E> {
         self.last.error()
     }
@@ -125,8 +126,8 @@ impl<E> CallError<E> {
         }
     }
 
-    /// Boxes the operation's error, so that [`source`](Error::source) returns its real causes, which can be downcast.
-    /// [`BoxCallError`](crate::BoxCallError) also puts the operation's error itself in the chain.
+    /// Boxes the operation's error, so that [`source`](Error::source) returns its real causes, which can be
+    /// downcast. [`BoxCallError`](crate::BoxCallError) also puts the operation's error itself in the chain.
     ///
     /// ```
     /// use quorate_resilience::clock::SystemClock;
@@ -158,7 +159,8 @@ impl<E> CallError<E> {
         CallError { last, verdict, attempts, not_retried, caller, deadline }
     }
 
-    /// Returns whether the call took effect, over all attempts. An earlier unknown outcome survives a later rejection.
+    /// Returns whether the call took effect, over all attempts. An earlier unknown outcome survives a later
+    /// rejection.
     pub fn outcome(&self) -> Outcome {
         match self.verdict {
             Verdict::Failure(failure) => failure.outcome(),
@@ -183,8 +185,8 @@ impl<E> CallError<E> {
         self.caller
     }
 
-    /// Returns the deadline set by [`Call::until`](crate::Call::until), for use by a fallback. Stage timeouts are not
-    /// included.
+    /// Returns the deadline set by [`Call::until`](crate::Call::until), for use by a fallback. Stage timeouts
+    /// are not included.
     pub fn deadline(&self) -> Deadline {
         self.deadline
     }
@@ -199,9 +201,9 @@ impl<E> CallError<E> {
 
     /// Returns the classification for an enclosing pipeline, as used by [`ByCallError`].
     ///
-    /// It combines the last attempt's classification and retry hint with the whole call's [`outcome`](Self::outcome). A
-    /// local rejection is not counted by outer breakers, or retried by default, unless an earlier attempt may have
-    /// taken effect.
+    /// It combines the last attempt's classification and retry hint with the whole call's
+    /// [`outcome`](Self::outcome). A local rejection is not counted by outer breakers, or retried by default,
+    /// unless an earlier attempt may have taken effect.
     pub fn verdict(&self) -> Verdict {
         self.verdict
     }
@@ -226,8 +228,8 @@ impl<E> CallError<E> {
 
 /// A result classifier for nested pipelines. It reuses the inner pipeline's [`CallError::verdict`].
 ///
-/// Any `Ok` is a success, even one that the inner pipeline classified as a failure. If that matters, write a classifier
-/// that inspects responses and uses `verdict` for errors.
+/// Any `Ok` is a success, even one that the inner pipeline classified as a failure. If that matters, write a
+/// classifier that inspects responses and uses `verdict` for errors.
 ///
 /// ```
 /// use quorate_resilience::circuit_breaker::{Breaker, BreakerConfig};
@@ -309,8 +311,8 @@ impl<E: fmt::Debug> fmt::Debug for CallError<E> {
 /// | failed with a `std::io::Error` | that error's source |
 /// | failed with another type | its causes as text, from its `{:#}` form (anyhow) or its `Debug` form (hyper, thiserror) |
 ///
-/// The last row follows from `E` not having to implement `Error`. Convert to a [`BoxCallError`](crate::BoxCallError) to
-/// downcast any operation's error and all its causes.
+/// The last row follows from `E` not having to implement `Error`. Convert to a
+/// [`BoxCallError`](crate::BoxCallError) to downcast any operation's error and all its causes.
 impl<E: fmt::Debug + fmt::Display + 'static> Error for CallError<E> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match &self.last.kind {

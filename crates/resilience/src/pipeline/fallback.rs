@@ -19,10 +19,10 @@ use crate::timeout::Deadline;
 impl<C> Pipeline<C> {
     /// Wraps the pipeline with a fallback for all its calls.
     ///
-    /// The fallback runs once, after retries, for any error, including rejections and [`CallErrorKind::BadAnswer`].
-    /// Circuit breakers and budgets still see the failures. It returns a substitute, for example from
-    /// [`LastGood`](crate::LastGood), or declines by returning the error. The error carries the caller and the
-    /// deadline.
+    /// The fallback runs once, after retries, for any error, including rejections and
+    /// [`CallErrorKind::BadAnswer`]. Circuit breakers and budgets still see the failures. It returns a
+    /// substitute, for example from [`LastGood`](crate::LastGood), or declines by returning the error. The
+    /// error carries the caller and the deadline.
     ///
     /// ```
     /// use std::sync::Arc;
@@ -157,7 +157,8 @@ pub(super) fn or_answer<T, E>(other: Result<T, CallError<E>>, answer: Option<T>)
     }
 }
 
-/// Produces a substitute result for a failed call. [`AtOnce`] and closures from [`CallError`] to a future implement it.
+/// Produces a substitute result for a failed call. [`AtOnce`] and closures from [`CallError`] to a future
+/// implement it.
 pub trait Fallback<E, Fut> {
     /// Starts the fallback.
     fn answer(&self, error: CallError<E>) -> Fut;

@@ -1,13 +1,13 @@
 //! The call state machine shared by async and blocking calls.
 //!
-//! [`Flow`] makes the decisions, and neither sleeps nor runs the operation. Each step returns a [`Next`] to its driver, which is `Call`
-//! or `call_blocking`:
+//! [`Flow`] makes the decisions, and neither sleeps nor runs the operation. Each step returns a [`Next`] to
+//! its driver, which is `Call` or `call_blocking`:
 //!
 //! 1. [`Flow::begin`] passes the gates of the call.
 //! 2. [`Flow::enter_attempt`] passes the gates of an attempt. A gate can reject, delay or queue the call.
 //! 3. [`Flow::start`] gives the context with which the driver starts the operation.
-//! 4. [`Flow::on_result`] or [`Flow::on_timeout`] ends a request. The call is then over, waits for its other requests, or returns to step 2
-//!    after a backoff.
+//! 4. [`Flow::on_result`] or [`Flow::on_timeout`] ends a request. The call is then over, waits for its other
+//!    requests, or returns to step 2 after a backoff.
 //!
 //! A `hedge` argument is an index into the running hedges, and `None` is the original request.
 
@@ -115,8 +115,8 @@ pub(super) enum Next<T, E> {
     Wait(Option<E>),
 }
 
-/// Drops an earlier attempt's error, which may own a resource that the call now needs, such as a pooled connection.
-/// An error without a destructor owns none and is kept.
+/// Drops an earlier attempt's error, which may own a resource that the call now needs, such as a pooled
+/// connection. An error without a destructor owns none and is kept.
 pub(super) fn release<E>(earlier: &mut Option<E>) {
     if std::mem::needs_drop::<E>() {
         *earlier = None;

@@ -1,4 +1,5 @@
-//! The interface between a pipeline and its admission policies, and its implementations for most policies of this crate.
+//! The interface between a pipeline and its admission policies, and its implementations for most policies of
+//! this crate.
 
 use std::task::Context;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use crate::rate_limit::{KeyedLimiter, RateLimiter, SlidingCounter, SlidingLog};
 /// An admission policy in a pipeline, such as a circuit breaker, rate limiter or bulkhead.
 ///
 /// Its methods must not block. To delay a call by a known time, set [`Pass::wait`]. To queue calls, implement
-/// [`has_line`](Self::has_line), [`line_up`](Self::line_up), [`look`](Self::look) and [`step_out`](Self::step_out).
+/// [`has_line`](Self::has_line), [`line_up`](Self::line_up), [`look`](Self::look) and
+/// [`step_out`](Self::step_out).
 ///
 /// ```
 /// use std::sync::{Arc, atomic::{AtomicBool, Ordering}};
@@ -65,18 +67,19 @@ pub trait Gate: Send + Sync + 'static {
     /// Reports the end of an admitted call that started at `began`. It is called exactly once per [`Pass`].
     fn leave(&self, ticket: u64, began: Time, now: Time, ended: Ended);
 
-    /// Returns whether a call keeps its pass while its response is streamed. Layers made by `until_body_ends` (feature
-    /// `http`) ask when the response head arrives.
+    /// Returns whether a call keeps its pass while its response is streamed. Layers made by `until_body_ends`
+    /// (feature `http`) ask when the response head arrives.
     ///
-    /// A policy that limits concurrency records the result here and returns `true`. [`leave`](Self::leave) then follows
-    /// at the end of the body, with [`Ended::Abandoned`]. By default it follows at once, with `ended`.
+    /// A policy that limits concurrency records the result here and returns `true`. [`leave`](Self::leave)
+    /// then follows at the end of the body, with [`Ended::Abandoned`]. By default it follows at once, with
+    /// `ended`.
     fn keep(&self, ticket: u64, began: Time, now: Time, ended: Ended) -> bool {
         let _ = (ticket, began, now, ended);
         false
     }
 
-    /// Returns whether this policy has a wait queue. If so, calls use [`line_up`](Self::line_up), except hedges, which
-    /// do not wait.
+    /// Returns whether this policy has a wait queue. If so, calls use [`line_up`](Self::line_up), except
+    /// hedges, which do not wait.
     fn has_line(&self) -> bool {
         false
     }
@@ -92,7 +95,8 @@ pub trait Gate: Send + Sync + 'static {
         self.enter_for(now, caller).map(Turn::Come)
     }
 
-    /// Polls a queued call after a wake-up or at its `look_at` time. Admission or rejection consumes the ticket.
+    /// Polls a queued call after a wake-up or at its `look_at` time. Admission or rejection consumes the
+    /// ticket.
     ///
     /// # Errors
     ///
@@ -107,16 +111,17 @@ pub trait Gate: Send + Sync + 'static {
         let _ = (ticket, now);
     }
 
-    /// Returns whether this policy needs call latency. If no stage does, an immediate success skips a clock read.
+    /// Returns whether this policy needs call latency. If no stage does, an immediate success skips a clock
+    /// read.
     ///
-    /// It is queried when the pipeline is built. A [`GateKind::Breaker`] that returned `false` is queried again on each
-    /// success.
+    /// It is queried when the pipeline is built. A [`GateKind::Breaker`] that returned `false` is queried
+    /// again on each success.
     fn measures_time(&self) -> bool {
         false
     }
 
-    /// Returns whether [`leave`](Self::leave) needs an accurate `now` for successes. If no stage does, a success on the
-    /// first poll skips a clock read.
+    /// Returns whether [`leave`](Self::leave) needs an accurate `now` for successes. If no stage does, a
+    /// success on the first poll skips a clock read.
     fn dates_successes(&self) -> bool {
         true
     }
@@ -178,7 +183,8 @@ pub enum Turn {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 #[non_exhaustive]
 pub enum Ended {
-    /// The call succeeded. For a [`GateKind::Breaker`], this includes [`Verdict::IGNORE`](crate::Verdict::IGNORE).
+    /// The call succeeded. For a [`GateKind::Breaker`], this includes
+    /// [`Verdict::IGNORE`](crate::Verdict::IGNORE).
     Success,
     /// The server or network failed.
     Failure,
@@ -186,14 +192,15 @@ pub enum Ended {
     Overload,
     /// The call timed out.
     TimedOut,
-    /// The call was cancelled, lost to a hedge, or was classified as [`Verdict::IGNORE`](crate::Verdict::IGNORE).
+    /// The call was cancelled, lost to a hedge, or was classified as
+    /// [`Verdict::IGNORE`](crate::Verdict::IGNORE).
     Abandoned,
     /// The call did not start: it was rejected by a later stage, expired or was cancelled first.
     NotStarted,
 }
 
-/// Failures, overload rejections and timeouts count as failed, and any other result as a success. Cancelled and unstarted
-/// calls are not counted.
+/// Failures, overload rejections and timeouts count as failed, and any other result as a success. Cancelled
+/// and unstarted calls are not counted.
 impl Gate for Breaker {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         Ok(Pass { ticket: self.admit_without_permit(now)?.into(), wait: Duration::ZERO })
@@ -334,8 +341,8 @@ impl Gate for Dagor {
     fn leave(&self, _ticket: u64, _began: Time, _now: Time, _ended: Ended) {}
 }
 
-/// Successes are latency samples. Timeouts and overload rejections are drops. Other failures are ignored, because fast
-/// errors would distort latency.
+/// Successes are latency samples. Timeouts and overload rejections are drops. Other failures are ignored,
+/// because fast errors would distort latency.
 impl<L: LimitLaw + Send + 'static> Gate for AdaptiveLimiter<L> {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         self.enter_for(now, &Caller::default())

@@ -197,7 +197,8 @@ impl GateProgress {
             .min(outer_end)
     }
 
-    /// Resumes after a wait. The wait is not server latency, but counts towards timeouts outside the delaying gate.
+    /// Resumes after a wait. The wait is not server latency, but counts towards timeouts outside the delaying
+    /// gate.
     pub(super) fn resume(&mut self, level: &Level, now: Time, outer_end: Time) {
         self.began = now;
         self.set_end(level, if self.delayed_by == 0 { self.entered } else { now }, outer_end);
@@ -264,7 +265,8 @@ impl GateProgress {
     }
 }
 
-/// What `gate` records for a result that is not a failure. `ended` is [`Ended::Abandoned`] for an answer such as "not found".
+/// What `gate` records for a result that is not a failure. `ended` is [`Ended::Abandoned`] for an answer such
+/// as "not found".
 #[inline]
 pub(super) fn ending_of_answer(gate: &dyn Gate, ended: Ended) -> Ended {
     // Without those answers, a few failures would be all that a failure rate is made of.

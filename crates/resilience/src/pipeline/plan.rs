@@ -1,8 +1,8 @@
 //! Validates the stages, and sorts them into three levels.
 //!
-//! A call consists of attempts, one after the other. An attempt consists of concurrent requests: the original and its hedges. The
-//! stages before the retry stage apply to the [`CALL`], those between it and the hedge stage to each [`ATTEMPT`], and the rest to each
-//! [`REQUEST`].
+//! A call consists of attempts, one after the other. An attempt consists of concurrent requests: the original
+//! and its hedges. The stages before the retry stage apply to the [`CALL`], those between it and the hedge
+//! stage to each [`ATTEMPT`], and the rest to each [`REQUEST`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,7 +85,8 @@ pub(super) struct GateStage {
 }
 
 pub(super) struct TimeoutStage {
-    /// How many of the level's gates come before it. A wait at one of those does not count towards this timeout.
+    /// How many of the level's gates come before it. A wait at one of those does not count towards this
+    /// timeout.
     gates_outside: usize,
     limit: Limit,
 }
@@ -208,7 +209,8 @@ impl Level {
         self.gates.is_empty() && self.timeouts.is_empty()
     }
 
-    /// The level's deadline. Timeouts outside the delaying gate run from `entered`, the others from `resumed`.
+    /// The level's deadline. Timeouts outside the delaying gate run from `entered`, the others from
+    /// `resumed`.
     #[inline]
     pub(super) fn end(&self, delayed_by: usize, entered: Time, resumed: Time) -> Time {
         match self.shortest {

@@ -60,7 +60,8 @@ where
 
 /// Returns whether the timer's time has come, and clears it if so.
 ///
-/// It also reads the clock, because Tokio's timers stay pending while the task has no cooperative budget left.
+/// It also reads the clock, because Tokio's timers stay pending while the task has no cooperative budget
+/// left.
 #[inline]
 pub(super) fn is_over<P, C>(
     sleep: &mut Pin<&mut Option<C::Sleep>>,

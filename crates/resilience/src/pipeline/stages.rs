@@ -21,9 +21,9 @@ use crate::timeout::AdaptiveTimeout;
 
 /// A builder for the policies of a [`Pipeline`](crate::Pipeline), listed outermost first.
 ///
-/// Stages before [`retry`](Self::retry) apply to the whole call, and those after it to each attempt. Stages after
-/// [`hedge`](Self::hedge) apply to each concurrent request. Pipelines can share policies if their clocks have the same
-/// origin; see [`Clock::now`](crate::Clock::now).
+/// Stages before [`retry`](Self::retry) apply to the whole call, and those after it to each attempt. Stages
+/// after [`hedge`](Self::hedge) apply to each concurrent request. Pipelines can share policies if their
+/// clocks have the same origin; see [`Clock::now`](crate::Clock::now).
 ///
 /// ```
 /// use std::{sync::Arc, time::Duration};
@@ -75,7 +75,8 @@ impl Stages {
         self
     }
 
-    /// Adds a timeout: for the whole call if added before [`retry`](Self::retry), or for each attempt if after.
+    /// Adds a timeout: for the whole call if added before [`retry`](Self::retry), or for each attempt if
+    /// after.
     ///
     /// It can cancel only an async operation that yields. An operation that blocks its thread must check
     /// [`CallContext::deadline`](crate::CallContext::deadline).
@@ -106,8 +107,8 @@ impl Stages {
 
     /// Adds retries. The policy must have a budget.
     ///
-    /// Without [`idempotent`](Self::idempotent), only failures classified as not done are retried. The default
-    /// classifier reports none as such.
+    /// Without [`idempotent`](Self::idempotent), only failures classified as not done are retried. The
+    /// default classifier reports none as such.
     ///
     /// ```
     /// use std::sync::Arc;
@@ -140,8 +141,8 @@ impl Stages {
 
     /// Adds a circuit breaker.
     ///
-    /// By default it counts any `Err`. Classify callers' bad requests with [`Call::classify`](crate::Call::classify), or one
-    /// caller can open the circuit for all.
+    /// By default it counts any `Err`. Classify callers' bad requests with
+    /// [`Call::classify`](crate::Call::classify), or one caller can open the circuit for all.
     ///
     /// ```
     /// use std::sync::Arc;
@@ -215,8 +216,8 @@ impl Stages {
         self.gate("adaptive limiter", limiter)
     }
 
-    /// Adds any admission policy, such as a [`KeyedLimiter`](crate::KeyedLimiter) or a custom [`Gate`]. `name` appears
-    /// in errors and events.
+    /// Adds any admission policy, such as a [`KeyedLimiter`](crate::KeyedLimiter) or a custom [`Gate`].
+    /// `name` appears in errors and events.
     #[must_use]
     pub fn gate(self, name: &'static str, gate: Arc<dyn Gate>) -> Self {
         self.with(Stage::Gate { name, gate })
@@ -276,8 +277,8 @@ pub enum StageError {
     /// There is a hedge stage, but the stages are not marked idempotent.
     #[error("hedging requires idempotent calls; add `Stages::idempotent()` if they are safe to repeat")]
     HedgeNotIdempotent,
-    /// A circuit breaker follows a hedge stage with no budget. Hedges could double a slow server's load and skew the
-    /// counts.
+    /// A circuit breaker follows a hedge stage with no budget. Hedges could double a slow server's load and
+    /// skew the counts.
     #[error("a circuit breaker is inside a hedge stage with no budget; pass a budget to `HedgePolicy::new`")]
     BreakerInsideUnbudgetedHedge,
     /// An inner timeout is not shorter than an outer one.
@@ -303,17 +304,20 @@ pub enum StageError {
     TooManyGates,
 }
 
-/// A valid but probably unintended combination of [`Stages`]; see [`Pipeline::warnings`](crate::Pipeline::warnings).
+/// A valid but probably unintended combination of [`Stages`]; see
+/// [`Pipeline::warnings`](crate::Pipeline::warnings).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
 pub enum StageWarning {
-    /// A circuit breaker precedes the retry stage. It counts calls instead of attempts and cannot stop retries.
+    /// A circuit breaker precedes the retry stage. It counts calls instead of attempts and cannot stop
+    /// retries.
     #[error("a circuit breaker does not see individual attempts; add it after `Stages::retry`")]
     BreakerOutsideRetry,
     /// A rate limiter precedes the retry stage, so retries bypass it.
     #[error("retries bypass a rate limiter; add it after `Stages::retry`")]
     LimiterOutsideRetry,
-    /// There is no timeout, so a call can hang, unless you changed [`RetryConfig::total`](crate::RetryConfig::total).
+    /// There is no timeout, so a call can hang, unless you changed
+    /// [`RetryConfig::total`](crate::RetryConfig::total).
     #[error("calls have no timeout and may hang; add `Stages::timeout`")]
     NoTimeout,
     /// There is no per-attempt timeout, so one attempt can use the whole call's time.
@@ -325,8 +329,8 @@ pub enum StageWarning {
     /// The first backoff delay may outlast the overall timeout, depending on jitter.
     #[error("the first backoff delay may outlast the overall timeout; lower `RetryConfig::first_pause`")]
     LongFirstPause,
-    /// A timeout allows more time than [`RetryConfig::total`](crate::RetryConfig::total), so slow attempts are not
-    /// retried.
+    /// A timeout allows more time than [`RetryConfig::total`](crate::RetryConfig::total), so slow attempts
+    /// are not retried.
     #[error(
         "a timeout allows more time than `RetryConfig::total`, which ends the retries first; raise `total` or lower the timeout"
     )]

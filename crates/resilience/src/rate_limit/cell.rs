@@ -1,6 +1,7 @@
 //! The generic cell rate algorithm (GCRA), in one atomic word.
 //!
-//! GCRA is a token bucket that stores a time in place of a count: the theoretical arrival time, at which the bucket is full again.
+//! GCRA is a token bucket that stores a time in place of a count: the theoretical arrival time, at which the
+//! bucket is full again.
 //!
 //! - `arrival - now` is the used part of the burst. If the arrival is in the past, the bucket is full.
 //! - Each permit moves the arrival forward by one interval, the time between two permits.
@@ -18,9 +19,9 @@ use crate::sync::{AtomicU64, Ordering, SpinBackoff};
 
 /// The theoretical arrival time in wrapping quota ticks, tagged with the quota's epoch.
 ///
-/// [`Quotas::moment`] is monotonic, so a valid arrival is at most the burst plus the reservations ahead of now. Any
-/// other value is in the past, including one left idle for half the wrap (six days for the finest quota, decades for
-/// most).
+/// [`Quotas::moment`] is monotonic, so a valid arrival is at most the burst plus the reservations ahead of
+/// now. Any other value is in the past, including one left idle for half the wrap (six days for the finest
+/// quota, decades for most).
 #[derive(Default)]
 pub(super) struct Cell(AtomicU64);
 
@@ -180,13 +181,13 @@ impl Cell {
 
     /// Refunds an unused grant made at `began`, as far as is safe.
     ///
-    /// With no later grant, the refund is complete. If later grants still wait, there is none, because they would not
-    /// start sooner. Otherwise the refund is the part that time has not already refilled, which keeps all intervals
-    /// within the limit.
+    /// With no later grant, the refund is complete. If later grants still wait, there is none, because they
+    /// would not start sooner. Otherwise the refund is the part that time has not already refilled, which
+    /// keeps all intervals within the limit.
     ///
-    /// While a grant waits, the word cannot fall below its value after that grant, so an unchanged word proves that
-    /// nothing waits behind it. For a grant that is not waiting this proves nothing: others may have come and
-    /// cancelled.
+    /// While a grant waits, the word cannot fall below its value after that grant, so an unchanged word
+    /// proves that nothing waits behind it. For a grant that is not waiting this proves nothing: others may
+    /// have come and cancelled.
     pub(super) fn refund(&self, context: CellContext<'_>, (began, taken): (Time, u64), permits: u32) {
         let CellContext { quotas, newest, now, .. } = context;
         let quota = quotas.of(taken);

@@ -1,4 +1,5 @@
-//! Start-time fair queueing: entries leave in the order of their virtual start times, which advance by cost over the tenant's weight.
+//! Start-time fair queueing: entries leave in the order of their virtual start times, which advance by cost
+//! over the tenant's weight.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,13 +25,15 @@ use crate::lists::{List, Lists};
 ///
 /// # Guarantees
 ///
-/// - For two continuously backlogged tenants, the served cost per weight differs by at most the sum of their largest
-///   entries' cost per weight.
-/// - An idle tenant earns no credit or debt. Leaving and rejoining gains nothing while the tenant stays in the table.
+/// - For two continuously backlogged tenants, the served cost per weight differs by at most the sum of their
+///   largest entries' cost per weight.
+/// - An idle tenant earns no credit or debt. Leaving and rejoining gains nothing while the tenant stays in
+///   the table.
 /// - Each tenant's entries are FIFO.
-/// - Tenants, entries per tenant and total entries are bounded. Reaching the per-tenant limit rejects only that tenant.
-/// - If the tenant table is full, a new tenant evicts the idle one with the earliest virtual finish time. It is
-///   rejected if none is idle.
+/// - Tenants, entries per tenant and total entries are bounded. Reaching the per-tenant limit rejects only
+///   that tenant.
+/// - If the tenant table is full, a new tenant evicts the idle one with the earliest virtual finish time. It
+///   is rejected if none is idle.
 ///
 /// # Cost
 ///

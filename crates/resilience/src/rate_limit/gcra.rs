@@ -13,23 +13,24 @@ use crate::clock::tick::Reading;
 use crate::error::Rejected;
 use crate::sync::{CachePadded, Mutex, hold};
 
-/// A rate limiter with bursts, using the generic cell rate algorithm (GCRA; ITU-T I.371), equivalent to a token bucket.
+/// A rate limiter with bursts, using the generic cell rate algorithm (GCRA; ITU-T I.371), equivalent to a
+/// token bucket.
 ///
 /// See the [module documentation](super#example) for an example.
 ///
 /// # Guarantees
 ///
-/// - In any interval of a steady clock, at most `burst + rate * interval` permits are granted across all threads,
-///   including around [`Reservation::cancel`] and [`change_quota`](Self::change_quota).
-/// - A rate-limit rejection reports, to the nanosecond, when the permits will be available if no other caller takes
-///   them.
+/// - In any interval of a steady clock, at most `burst + rate * interval` permits are granted across all
+///   threads, including around [`Reservation::cancel`] and [`change_quota`](Self::change_quota).
+/// - A rate-limit rejection reports, to the nanosecond, when the permits will be available if no other caller
+///   takes them.
 /// - With [`check_now`](Self::check_now), both hold to within a timer tick.
 /// - A clock step grants at most one extra burst; see [`Clock`](crate::Clock).
 ///
 /// # Cost
 ///
-/// A check is one compare-and-swap, and a rejection writes nothing. The limiter takes about 0.5 kB, because its state
-/// and its quota are on separate cache lines.
+/// A check is one compare-and-swap, and a rejection writes nothing. The limiter takes about 0.5 kB, because
+/// its state and its quota are on separate cache lines.
 #[doc(alias("rate limit", "rate_limit", "GCRA", "token bucket", "leaky bucket"))]
 pub struct RateLimiter {
     state: CachePadded<State>,
@@ -60,12 +61,14 @@ impl RateLimiter {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
-    /// On Linux it costs less than `check(SystemClock.now())`, because it reads the time of the kernel's latest timer tick
-    /// (`CLOCK_MONOTONIC_COARSE`). A tick takes 1 to 10 ms. The rate is unchanged, but permits return tick by tick: an interval
-    /// can get one further tick's permits, and `retry_after` includes 10 ms for the tick. If all but one permit of the burst
-    /// refill in under 20 ms, it reads the exact time instead.
+    /// On Linux it costs less than `check(SystemClock.now())`, because it reads the time of the kernel's
+    /// latest timer tick (`CLOCK_MONOTONIC_COARSE`). A tick takes 1 to 10 ms. The rate is unchanged, but
+    /// permits return tick by tick: an interval can get one further tick's permits, and `retry_after`
+    /// includes 10 ms for the tick. If all but one permit of the burst refill in under 20 ms, it reads the
+    /// exact time instead.
     ///
-    /// It shares the origin of [`SystemClock`](crate::SystemClock), so the other methods can take that clock's time.
+    /// It shares the origin of [`SystemClock`](crate::SystemClock), so the other methods can take that
+    /// clock's time.
     ///
     /// # Errors
     ///
@@ -130,8 +133,8 @@ impl RateLimiter {
 
     /// Changes the quota while the limiter is in use.
     ///
-    /// Remaining permits are kept, up to the new burst, and reserved permits stay charged. A change does not refill the
-    /// burst.
+    /// Remaining permits are kept, up to the new burst, and reserved permits stay charged. A change does not
+    /// refill the burst.
     pub fn change_quota(&self, now: Time, quota: Quota) {
         let _held = self.quotas.change(quota);
         self.state.cell.convert_to_current_quota(self.context(now));
@@ -147,8 +150,8 @@ impl RateLimiter {
         self.state.cell.left(self.context(now))
     }
 
-    /// Reserves `permits` if they become available within `patience`. Sleep for [`Reservation::wait`] before using
-    /// them.
+    /// Reserves `permits` if they become available within `patience`. Sleep for [`Reservation::wait`] before
+    /// using them.
     ///
     /// `patience` is capped by [`with_reservations`](Self::with_reservations), which defaults to zero.
     ///
@@ -166,8 +169,8 @@ impl RateLimiter {
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited) with the time until the reservation would succeed,
-    /// or [`RejectedBy::AboveBurst`](crate::RejectedBy::AboveBurst).
+    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited) with the time until the reservation would
+    /// succeed, or [`RejectedBy::AboveBurst`](crate::RejectedBy::AboveBurst).
     pub fn reserve(&self, now: Time, permits: u32, patience: Duration) -> Result<Reservation<'_>, Rejected> {
         let taken = if permits == 0 {
             Grant { wait: Duration::ZERO, word: 0 }
@@ -186,7 +189,8 @@ impl RateLimiter {
         CellContext { quotas: &self.quotas, newest: &self.state.newest, now, lag: 0 }
     }
 
-    /// Locks the queue of all paced stages on this limiter. They share it because they reserve from the same slots.
+    /// Locks the queue of all paced stages on this limiter. They share it because they reserve from the same
+    /// slots.
     pub(super) fn with_paced<R>(&self, change: impl FnOnce(&mut PacedQueue) -> R) -> R {
         change(hold(&self.state.paced).get_or_insert_with(|| Box::new(PacedQueue::new())))
     }
@@ -229,9 +233,9 @@ impl Reservation<'_> {
 
     /// Refunds the permits, as far as the rate limit allows.
     ///
-    /// The refund is complete if no permit was taken since, and partial if later callers are not waiting. Nothing is
-    /// refunded while later reservations wait, because two calls could then share a time slot. Nothing is refunded
-    /// after a quota change.
+    /// The refund is complete if no permit was taken since, and partial if later callers are not waiting.
+    /// Nothing is refunded while later reservations wait, because two calls could then share a time slot.
+    /// Nothing is refunded after a quota change.
     pub fn cancel(self, now: Time) {
         if self.permits > 0 {
             let limiter = self.limiter;

@@ -38,7 +38,8 @@ impl LimiterKey for u128 {
     }
 }
 
-/// Limits a single address; for internet clients use [`IpPrefix`]. An IPv4 address equals its IPv6-mapped form.
+/// Limits a single address; for internet clients use [`IpPrefix`]. An IPv4 address equals its IPv6-mapped
+/// form.
 impl LimiterKey for IpAddr {
     fn hash(&self, seed: u64) -> u64 {
         IpPrefix::new(*self, 32, 128).hash(seed)
@@ -47,8 +48,9 @@ impl LimiterKey for IpAddr {
 
 /// An IP network prefix, for rate limiting by client address.
 ///
-/// A subscriber often controls a whole IPv6 /64, and could fill a limiter keyed by individual addresses. An IPv4 client
-/// behind NAT64 (`64:ff9b::/96`, RFC 6052) counts by its IPv4 address, and one in `64:ff9b:1::/48` by its whole address.
+/// A subscriber often controls a whole IPv6 /64, and could fill a limiter keyed by individual addresses. An
+/// IPv4 client behind NAT64 (`64:ff9b::/96`, RFC 6052) counts by its IPv4 address, and one in
+/// `64:ff9b:1::/48` by its whole address.
 ///
 /// ```
 /// use quorate_resilience::rate_limit::IpPrefix;

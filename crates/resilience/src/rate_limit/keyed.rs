@@ -1,7 +1,7 @@
 //! A GCRA cell for each key, in a table of fixed size.
 //!
-//! The table is set-associative, like a CPU cache, and a key can be in either of two sets. A cell whose burst has refilled is equal to
-//! a new one, so a new key can take over its slot without granting an extra permit.
+//! The table is set-associative, like a CPU cache, and a key can be in either of two sets. A cell whose burst
+//! has refilled is equal to a new one, so a new key can take over its slot without granting an extra permit.
 
 use std::fmt;
 use std::time::Duration;
@@ -32,17 +32,17 @@ use crate::sync::{AtomicU64, Ordering};
 ///
 /// # Guarantees
 ///
-/// - The table does not grow. A key is evicted only after its burst has fully refilled, so eviction grants no extra
-///   permits.
+/// - The table does not grow. A key is evicted only after its burst has fully refilled, so eviction grants no
+///   extra permits.
 /// - [`KeysFull`] sets how a new key is handled when it finds no slot. Existing keys are unaffected.
-/// - Keys are identified by a seeded 64-bit hash. Colliding keys share a limit; among a million keys, the probability
-///   of any collision is about 3 in 100 million.
+/// - Keys are identified by a seeded 64-bit hash. Colliding keys share a limit; among a million keys, the
+///   probability of any collision is about 3 in 100 million.
 /// - Clock steps are handled as described on [`Clock`](crate::Clock).
 ///
 /// # Cost
 ///
-/// 32 bytes per key of capacity, giving seven slots per four keys. A check hashes the key, scans one or two sets of
-/// seven slots and does one compare-and-swap. Only a new key takes a short spin lock.
+/// 32 bytes per key of capacity, giving seven slots per four keys. A check hashes the key, scans one or two
+/// sets of seven slots and does one compare-and-swap. Only a new key takes a short spin lock.
 #[doc(alias("rate limit", "KeyedRateLimiter"))]
 pub struct KeyedLimiter {
     quotas: Quotas,
@@ -121,7 +121,8 @@ impl KeyedLimiter {
         })
     }
 
-    /// Takes one permit for `key` at the system's current time, which it reads as [`RateLimiter::check_now`] does.
+    /// Takes one permit for `key` at the system's current time, which it reads as [`RateLimiter::check_now`]
+    /// does.
     ///
     /// # Errors
     ///
@@ -218,8 +219,8 @@ impl KeyedLimiter {
                 1 => slot.cell.take_one(context).map(drop),
                 _ => slot.cell.take(context, permits, Duration::ZERO).map(drop),
             };
-            // The slot may have just been reassigned. The new key changes the hash before writing the cell, so
-            // rechecking the hash detects that.
+            // The slot may have just been reassigned. The new key changes the hash before writing the cell,
+            // so rechecking the hash detects that.
             if slot.hash.load(Ordering::Acquire) == hash {
                 return taken;
             }

@@ -28,10 +28,10 @@ use crate::sync::{AtomicU64, Ordering};
 ///
 /// # Guarantees
 ///
-/// - No window contains more than `limit` permits, across all threads. A permit expires when it is exactly one window
-///   old.
-/// - Clock steps are handled as described on [`Clock`](crate::Clock), with a tolerance of 1 s or one window, whichever
-///   is longer.
+/// - No window contains more than `limit` permits, across all threads. A permit expires when it is exactly
+///   one window old.
+/// - Clock steps are handled as described on [`Clock`](crate::Clock), with a tolerance of 1 s or one window,
+///   whichever is longer.
 ///
 /// # Cost
 ///
@@ -43,7 +43,8 @@ pub struct SlidingLog {
     step_offset: StepOffset,
     /// How many permits were ever granted.
     head: AtomicU64,
-    /// The moment of each of the last permits, and in the lowest bit whether the lap that it was written in is even.
+    /// The moment of each of the last permits, and in the lowest bit whether the lap that it was written in
+    /// is even.
     slots: Box<[AtomicU64]>,
 }
 
@@ -74,7 +75,8 @@ impl SlidingLog {
             let slot = &self.slots[(head % limit) as usize];
             let oldest = slot.load(Ordering::Acquire);
             let newest = self.slots[((head + limit - 1) % limit) as usize].load(Ordering::Acquire);
-            // The loads are consistent only if the head has not moved: a slot is written before the head passes it.
+            // The loads are consistent only if the head has not moved: a slot is written before the head
+            // passes it.
             if self.head.load(Ordering::Acquire) != head {
                 continue;
             }

@@ -15,10 +15,12 @@ use crate::error::Rejected;
 use crate::pipeline::{Ended, Gate, GateKind, Pass, Turn};
 use crate::rate_limit::RateLimiter;
 
-/// A rate-limiting stage that delays calls instead of rejecting them, for [`Stages::paced`](crate::Stages::paced).
+/// A rate-limiting stage that delays calls instead of rejecting them, for
+/// [`Stages::paced`](crate::Stages::paced).
 ///
-/// Calls start in order of arrival. When a waiting call is cancelled, the calls behind it move up, so callers that give
-/// up cost no throughput. For fairness between tenants, use [`SharedThrottle`](crate::SharedThrottle).
+/// Calls start in order of arrival. When a waiting call is cancelled, the calls behind it move up, so callers
+/// that give up cost no throughput. For fairness between tenants, use
+/// [`SharedThrottle`](crate::SharedThrottle).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -132,5 +134,6 @@ impl Gate for PacedLimiter {
     }
 }
 
-/// The ticket of a call that waited. Its time slot has passed, so it is not refunded. No reservation has this ticket.
+/// The ticket of a call that waited. Its time slot has passed, so it is not refunded. No reservation has this
+/// ticket.
 const WAITED: u64 = 0;

@@ -8,8 +8,8 @@ use crate::error::ConfigError;
 
 /// A rate limit: a sustained rate and a burst size.
 ///
-/// The burst has no default, because a burst equal to the per-second rate admits almost twice that rate in the first
-/// second.
+/// The burst has no default, because a burst equal to the per-second rate admits almost twice that rate in
+/// the first second.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub struct Quota {
     permits: u32,
@@ -31,14 +31,14 @@ const INVERSE_ERROR_MAX: u128 = 1_000;
 impl Quota {
     /// Creates a quota of `permits` per period `per`, with bursts of up to `burst`.
     ///
-    /// The interval between permits is stored in nanoseconds, as a fraction with a denominator of at most 4,096: 600
-    /// million per second is exactly 5/3 ns. The relative error is at most 10⁻⁹ up to a million per second, 10⁻⁴ up to
-    /// 100 million, and 10⁻³ above.
+    /// The interval between permits is stored in nanoseconds, as a fraction with a denominator of at most
+    /// 4,096: 600 million per second is exactly 5/3 ns. The relative error is at most 10⁻⁹ up to a million
+    /// per second, 10⁻⁴ up to 100 million, and 10⁻³ above.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if `permits` or `burst` is zero, `per` is outside 1 ns to 1 day, the burst takes over a day to
-    /// refill, or the rate is too high to represent within 0.1 %.
+    /// [`ConfigError`] if `permits` or `burst` is zero, `per` is outside 1 ns to 1 day, the burst takes over
+    /// a day to refill, or the rate is too high to represent within 0.1 %.
     pub fn new(permits: u32, per: Duration, burst: u32) -> Result<Self, ConfigError> {
         const DAY: Duration = Duration::from_secs(24 * 3600);
         let whole = per.as_nanos() * u128::from(burst) / u128::from(permits.max(1));
@@ -99,8 +99,8 @@ impl fmt::Display for Quota {
     }
 }
 
-/// `numerator / denominator` as a fraction with a denominator of at most [`TICKS_MAX`]: itself in lowest terms, or the
-/// first convergent of its continued fraction that is near enough, or the last that fits.
+/// `numerator / denominator` as a fraction with a denominator of at most [`TICKS_MAX`]: itself in lowest
+/// terms, or the first convergent of its continued fraction that is near enough, or the last that fits.
 fn fraction(numerator: u64, denominator: u64) -> (u64, u64) {
     let mut left = u128::from(numerator);
     let mut right = u128::from(denominator);
@@ -120,7 +120,8 @@ fn fraction(numerator: u64, denominator: u64) -> (u64, u64) {
             break;
         }
     }
-    // A rate above one a nanosecond has no convergent above zero until the second; its numerator is at least 1.
+    // A rate above one a nanosecond has no convergent above zero until the second; its numerator is at
+    // least 1.
     let (interval, ticks) = if last.0 == 0 { (1, u128::from(TICKS_MAX)) } else { last };
     (u64::try_from(interval).unwrap_or(u64::MAX), u64::try_from(ticks).unwrap_or(1).max(1))
 }

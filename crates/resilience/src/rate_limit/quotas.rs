@@ -1,6 +1,7 @@
 //! A limiter's quotas, converted to ticks.
 //!
-//! A tick is a fraction of a nanosecond, chosen for each quota so that the interval between two permits is a whole number of ticks.
+//! A tick is a fraction of a nanosecond, chosen for each quota so that the interval between two permits is a
+//! whole number of ticks.
 
 use std::sync::atomic::AtomicU64 as PlainU64;
 use std::time::Duration;
@@ -25,8 +26,8 @@ pub(super) struct Quotas {
     on_change: OnQuotaChange,
 }
 
-/// Time of the latest grant by a limiter or set of keys, stored before the grant. Stale values are safe, so loom need
-/// not model it.
+/// Time of the latest grant by a limiter or set of keys, stored before the grant. Stale values are safe, so
+/// loom need not model it.
 #[derive(Default)]
 pub(super) struct LatestGrant(PlainU64);
 
@@ -49,8 +50,8 @@ pub(super) enum OnQuotaChange {
     KeepPermits,
 }
 
-/// A quota in ticks, on one cache line. It is written before its epoch and reused only after three more, so loom need
-/// not model it. Only the reservation horizon changes in between.
+/// A quota in ticks, on one cache line. It is written before its epoch and reused only after three more, so
+/// loom need not model it. Only the reservation horizon changes in between.
 #[derive(Default)]
 #[repr(align(64))]
 pub(super) struct QuotaTicks {
@@ -109,8 +110,8 @@ impl Quotas {
         (epoch, &self.slots[(epoch & EPOCH_MASK) as usize])
     }
 
-    /// Adjusted time in nanoseconds, clamped to the latest grant so that a lagging clock causes no false rejection.
-    /// Call it after loading the cell.
+    /// Adjusted time in nanoseconds, clamped to the latest grant so that a lagging clock causes no false
+    /// rejection. Call it after loading the cell.
     #[inline]
     pub(super) fn moment(&self, newest: &LatestGrant, now: Time) -> u64 {
         let offset = self.step_offset.nanos();

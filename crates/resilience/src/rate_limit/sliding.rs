@@ -12,10 +12,10 @@ use crate::sync::{AtomicU64, Ordering};
 
 /// An approximate sliding-window-counter rate limiter.
 ///
-/// It adds the current fixed window's count to the previous one's, weighted by their overlap with the sliding window.
-/// This avoids a fixed window's double burst at a boundary. The estimate assumes evenly spread traffic; at worst, twice
-/// the limit passes in one window. Use [`RateLimiter`](crate::RateLimiter) for even spacing or
-/// [`SlidingLog`](crate::SlidingLog) for an exact limit.
+/// It adds the current fixed window's count to the previous one's, weighted by their overlap with the sliding
+/// window. This avoids a fixed window's double burst at a boundary. The estimate assumes evenly spread
+/// traffic; at worst, twice the limit passes in one window. Use [`RateLimiter`](crate::RateLimiter) for even
+/// spacing or [`SlidingLog`](crate::SlidingLog) for an exact limit.
 ///
 /// ```
 /// use std::time::Duration;
@@ -34,8 +34,8 @@ use crate::sync::{AtomicU64, Ordering};
 /// # Guarantees
 ///
 /// - The weighted count stays within the limit across all threads. The arithmetic is exact.
-/// - A reading before the current window counts as its start. After a step back of more than both 1 s and eight
-///   windows, time is measured onward from the new reading.
+/// - A reading before the current window counts as its start. After a step back of more than both 1 s and
+///   eight windows, time is measured onward from the new reading.
 ///
 /// # Cost
 ///
@@ -58,7 +58,8 @@ const HALF: u64 = 1 << 23;
 /// Clock skew tolerance in windows, if that exceeds 1 s.
 const SKEW_TOLERANCE_WINDOWS: u64 = 8;
 
-/// What a [`SlidingCounter`] counts at a moment: the window's number, the counts, and how much of the window is over.
+/// What a [`SlidingCounter`] counts at a moment: the window's number, the counts, and how much of the window
+/// is over.
 #[derive(Clone, Copy)]
 struct Windows {
     number: u64,
@@ -99,8 +100,8 @@ impl SlidingCounter {
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::RateLimited`] with the time until they are available, or [`RejectedBy::AboveBurst`] if `permits`
-    /// exceeds the limit.
+    /// [`RejectedBy::RateLimited`] with the time until they are available, or [`RejectedBy::AboveBurst`] if
+    /// `permits` exceeds the limit.
     pub fn check_n(&self, now: Time, permits: u32) -> Result<(), Rejected> {
         let wanted = u64::from(permits);
         if wanted > self.limit {
@@ -156,8 +157,8 @@ impl SlidingCounter {
         }
     }
 
-    /// Handles a window that starts `by` after now. Beyond the skew tolerance, time resumes from that start. An idle
-    /// period that wraps the window number looks the same.
+    /// Handles a window that starts `by` after now. Beyond the skew tolerance, time resumes from that start.
+    /// An idle period that wraps the window number looks the same.
     #[cold]
     fn go_back(&self, by: u64, offset: u64) {
         if by > SKEW_TOLERANCE_NANOS.max(SKEW_TOLERANCE_WINDOWS * self.window) {

@@ -38,7 +38,8 @@ use crate::rate_limit::{FairQueue, FairQueueConfig, Quota, RateLimiter};
 ///
 /// - Released calls obey the quota, as in [`RateLimiter`].
 /// - Fairness and capacity limits are those of [`FairQueue`].
-/// - An expired call is returned on polling, wherever it is in the queue. It uses neither quota nor its tenant's share.
+/// - An expired call is returned on polling, wherever it is in the queue. It uses neither quota nor its
+///   tenant's share.
 pub struct Throttle<T> {
     limiter: RateLimiter,
     queue: FairQueue<T>,
@@ -91,8 +92,8 @@ impl<T> Throttle<T> {
     ///
     /// # Errors
     ///
-    /// Returns the item with [`RejectedBy::TooLate`] if the deadline has passed, [`RejectedBy::AboveBurst`] if `cost`
-    /// exceeds the burst, or an error of [`FairQueue::push_weighted`].
+    /// Returns the item with [`RejectedBy::TooLate`] if the deadline has passed, [`RejectedBy::AboveBurst`]
+    /// if `cost` exceeds the burst, or an error of [`FairQueue::push_weighted`].
     pub fn push_weighted(
         &mut self,
         now: Time,
@@ -155,7 +156,8 @@ impl<T> Throttle<T> {
         }
     }
 
-    /// Returns when to [`poll`](Self::poll) next, or `None` if the queue is empty. After a push it may be in the past.
+    /// Returns when to [`poll`](Self::poll) next, or `None` if the queue is empty. After a push it may be in
+    /// the past.
     pub fn deadline(&self) -> Option<Time> {
         let soonest = self.deadlines.first()?.0;
         Some(self.next.min(soonest))

@@ -7,8 +7,8 @@ use super::Hint;
 impl Hint {
     /// Parses a `Retry-After` value (RFC 9110, section 10.2.3). Returns `None` if it is malformed.
     ///
-    /// It accepts seconds and the three date formats of section 5.6.7. `wall_clock` is the time since the Unix epoch. A
-    /// past date gives a zero delay.
+    /// It accepts seconds and the three date formats of section 5.6.7. `wall_clock` is the time since the
+    /// Unix epoch. A past date gives a zero delay.
     ///
     /// ```
     /// use std::time::Duration;
@@ -35,8 +35,9 @@ impl Hint {
 
 /// The time from the Unix epoch to an HTTP date, or zero for an earlier date.
 ///
-/// httpdate rejects leap seconds, years before 1970 and mismatched weekdays, and reads two-digit years as 1970 to 2069.
-/// RFC 9110 asks recipients to be more lenient, so the date is first rewritten into the form that httpdate accepts.
+/// httpdate rejects leap seconds, years before 1970 and mismatched weekdays, and reads two-digit years as
+/// 1970 to 2069. RFC 9110 asks recipients to be more lenient, so the date is first rewritten into the form
+/// that httpdate accepts.
 fn parse_date(date: &str, now: Duration) -> Option<Duration> {
     let is_weekday =
         |word: &str, suffix| WEEKDAYS.iter().any(|day| word.strip_suffix(suffix) == Some(&day[..3]));

@@ -1,7 +1,7 @@
 //! Retries whose attempts borrow a value mutably.
 //!
-//! An `AsyncFnMut` would need no [`Borrowed`]. But the compiler cannot prove its future `Send` once the closure captures a
-//! shared reference, so most callers could not be spawned.
+//! An `AsyncFnMut` would need no [`Borrowed`]. But the compiler cannot prove its future `Send` once the
+//! closure captures a shared reference, so most callers could not be spawned.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -11,7 +11,8 @@ use super::{RetryConfig, RetryPolicy};
 
 /// Like [`retry_if`](super::retry_if), for attempts that need `&mut self` or another mutable borrow.
 ///
-/// Each attempt gets `target` as a [`Borrowed`], which acts as the `&mut` reference. The future is `Send` if its parts are.
+/// Each attempt gets `target` as a [`Borrowed`], which acts as the `&mut` reference. The future is `Send` if
+/// its parts are.
 ///
 /// ```
 /// use std::io::{self, ErrorKind};
@@ -40,7 +41,8 @@ use super::{RetryConfig, RetryPolicy};
 ///
 /// # Errors
 ///
-/// The last attempt's error. An attempt whose `Borrowed` outlives it, for example inside its error, is the last.
+/// The last attempt's error. An attempt whose `Borrowed` outlives it, for example inside its error, is the
+/// last.
 ///
 /// # Panics
 ///
@@ -66,7 +68,8 @@ where
 }
 
 impl RetryPolicy {
-    /// Like [`run_if`](Self::run_if), for attempts that need a mutable borrow. [`retry_if_mut`] has an example.
+    /// Like [`run_if`](Self::run_if), for attempts that need a mutable borrow. [`retry_if_mut`] has an
+    /// example.
     ///
     /// If the policy is a field of `target`, clone it first: `self.policy.clone().run_if_mut(self, …)`.
     ///
@@ -100,7 +103,8 @@ impl RetryPolicy {
     }
 }
 
-/// One attempt's mutable reference to the target of [`retry_if_mut`]. Dropping it frees the target for the next attempt.
+/// One attempt's mutable reference to the target of [`retry_if_mut`]. Dropping it frees the target for the
+/// next attempt.
 pub struct Borrowed<'a, S: ?Sized> {
     /// `None` only while it is dropped.
     target: Option<&'a mut S>,

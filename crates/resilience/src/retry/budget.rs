@@ -18,8 +18,8 @@ use crate::sync::{AtomicU64, Ordering};
 
 /// A retry budget: it limits retries and hedges to a percentage of recent calls, plus a small reserve.
 ///
-/// Each logical call deposits once. Each retry or hedge withdraws, and is skipped if the balance is too low. This
-/// bounds the extra load on a failing server. It is Finagle's algorithm in integer arithmetic.
+/// Each logical call deposits once. Each retry or hedge withdraws, and is skipped if the balance is too low.
+/// This bounds the extra load on a failing server. It is Finagle's algorithm in integer arithmetic.
 ///
 /// ```
 /// use std::time::Duration;
@@ -37,13 +37,14 @@ use crate::sync::{AtomicU64, Ordering};
 ///
 /// # Guarantees
 ///
-/// - Across all threads, withdrawals do not exceed `percent` of the unexpired deposits, rounded down, plus the reserve.
+/// - Across all threads, withdrawals do not exceed `percent` of the unexpired deposits, rounded down, plus
+///   the reserve.
 /// - Unused deposits expire after `span`.
 ///
 /// # Cost
 ///
-/// Under 1 kB and no locks. A deposit is one atomic addition. A withdrawal is up to two compare-and-swaps. The first
-/// call in each 1/16 of the span also rotates the window.
+/// Under 1 kB and no locks. A deposit is one atomic addition. A withdrawal is up to two compare-and-swaps.
+/// The first call in each 1/16 of the span also rotates the window.
 #[doc(alias("retry budget", "retry storm"))]
 pub struct RetryBudget {
     /// Millionths of a retry that a deposit pays for.
@@ -52,13 +53,14 @@ pub struct RetryBudget {
     slice: u64,
     /// All deposits ever, wrapping.
     deposits: AtomicU64,
-    /// Total charged or expired, in millionths of a retry. It wraps; only its distance from the deposits matters.
+    /// Total charged or expired, in millionths of a retry. It wraps; only its distance from the deposits
+    /// matters.
     charged: AtomicU64,
     /// The newest slice that was seen.
     latest: AtomicU64,
     step_offset: StepOffset,
-    /// Deposits at the start of each slice, tagged as `slice:32 deposits:32`. The ring covers two spans, so a new slice
-    /// does not overwrite one that is still needed.
+    /// Deposits at the start of each slice, tagged as `slice:32 deposits:32`. The ring covers two spans, so a
+    /// new slice does not overwrite one that is still needed.
     starts: [AtomicU64; STARTS],
     reserve: Option<RateLimiter>,
 }
@@ -81,8 +83,8 @@ pub struct BudgetConfig {
     pub percent: u32,
     /// Lifetime of a deposit, 1 s to 60 s. Deposits may expire up to 1/16 earlier. Default: 10 s.
     pub span: Duration,
-    /// Retries per second allowed regardless of traffic, up to 10,000, so that quiet clients can retry. A whole `span`
-    /// of reserve may be used at once. Default: 10.
+    /// Retries per second allowed regardless of traffic, up to 10,000, so that quiet clients can retry. A
+    /// whole `span` of reserve may be used at once. Default: 10.
     pub reserve_per_second: u32,
 }
 
@@ -194,7 +196,8 @@ impl RetryBudget {
                 return seen & LOW_HALF;
             }
             if newer > LOW_HALF / 2 {
-                // Threads raced after years of idleness and one stored an older start: treat the balance as zero.
+                // Threads raced after years of idleness and one stored an older start: treat the balance as
+                // zero.
                 return self.deposits.load(Ordering::Acquire) & LOW_HALF;
             }
             // Another thread is about to publish a later slice.
@@ -214,8 +217,8 @@ impl RetryBudget {
         if slice <= latest { latest } else { self.begin(slice, latest) }
     }
 
-    /// Records the starting deposits of `slice` and any skipped slices, then publishes it as the latest. In this order,
-    /// threads that see the slice can rely on its start. The first writer wins a race.
+    /// Records the starting deposits of `slice` and any skipped slices, then publishes it as the latest. In
+    /// this order, threads that see the slice can rely on its start. The first writer wins a race.
     #[cold]
     fn begin(&self, slice: u64, latest: u64) -> u64 {
         let deposits = self.deposits.load(Ordering::Acquire) & LOW_HALF;

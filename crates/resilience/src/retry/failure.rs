@@ -42,7 +42,8 @@ pub(super) enum Cause {
 pub enum Hint {
     /// Wait at least this long, as with HTTP `Retry-After`.
     ///
-    /// If the backoff has jitter, its delay is added when the deadline allows, so that clients do not retry together.
+    /// If the backoff has jitter, its delay is added when the deadline allows, so that clients do not retry
+    /// together.
     After(Duration),
     /// Wait exactly this long, as with gRPC pushback. The backoff then restarts at its first delay.
     Exactly(Duration),
@@ -85,8 +86,8 @@ impl Failure {
 
     /// Creates a server failure that a retry cannot fix.
     ///
-    /// Circuit breakers still count it. For client errors, such as an invalid argument or a missing permission, use
-    /// [`Verdict::IGNORE`](crate::Verdict::IGNORE).
+    /// Circuit breakers still count it. For client errors, such as an invalid argument or a missing
+    /// permission, use [`Verdict::IGNORE`](crate::Verdict::IGNORE).
     pub const fn permanent(outcome: Outcome) -> Self {
         Self::with_cause(Cause::Permanent, outcome)
     }
@@ -100,8 +101,8 @@ impl Failure {
         }
     }
 
-    /// Creates a timeout, whose outcome is unknown. A [`TokenBudget`](crate::TokenBudget) charges `timeout_cost` to
-    /// retry it.
+    /// Creates a timeout, whose outcome is unknown. A [`TokenBudget`](crate::TokenBudget) charges
+    /// `timeout_cost` to retry it.
     pub const fn timeout() -> Self {
         Self::new(Outcome::Unknown).marked_as_timeout()
     }
@@ -144,8 +145,9 @@ impl Failure {
 
     /// Marks the failure as an overload rejection, such as HTTP 429 or 503, or gRPC `RESOURCE_EXHAUSTED`.
     ///
-    /// An [`AdaptiveLimiter`](crate::AdaptiveLimiter) counts it as a drop, a [`CubicLimiter`](crate::CubicLimiter)
-    /// slows down, and a [`TokenBudget`](crate::TokenBudget) charges `load_cost`.
+    /// An [`AdaptiveLimiter`](crate::AdaptiveLimiter) counts it as a drop, a
+    /// [`CubicLimiter`](crate::CubicLimiter) slows down, and a [`TokenBudget`](crate::TokenBudget) charges
+    /// `load_cost`.
     #[doc(alias("overloaded"))]
     #[must_use]
     pub const fn for_load(mut self) -> Self {
@@ -204,8 +206,8 @@ impl Failure {
         self
     }
 
-    /// Attaches a `grpc-retry-pushback-ms` value as the hint. A negative value means "do not retry"; pass one if the
-    /// header cannot be parsed.
+    /// Attaches a `grpc-retry-pushback-ms` value as the hint. A negative value means "do not retry"; pass one
+    /// if the header cannot be parsed.
     #[must_use]
     pub const fn with_pushback_millis(self, millis: i64) -> Self {
         self.with_hint(if millis < 0 {

@@ -7,7 +7,8 @@ use quorate_core::{Backoff, Rng};
 use super::{RetryConfig, SmoothBackoff, spread_pause};
 use crate::rate::Rate;
 
-/// The backoff strategy: how delays grow from [`RetryConfig::first_pause`] to the cap, [`RetryConfig::longest_pause`].
+/// The backoff strategy: how delays grow from [`RetryConfig::first_pause`] to the cap,
+/// [`RetryConfig::longest_pause`].
 #[doc(alias("backoff strategy"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
@@ -18,7 +19,8 @@ pub enum Pauses {
     Doubling,
     /// A constant delay, varied randomly by up to this fraction in either direction.
     Constant(Rate),
-    /// A delay that grows by `first_pause` each time, varied randomly by up to this fraction in either direction.
+    /// A delay that grows by `first_pause` each time, varied randomly by up to this fraction in either
+    /// direction.
     Linear(Rate),
     /// [`SmoothBackoff`], with `first_pause` as the median first delay.
     Smooth,

@@ -10,9 +10,10 @@ use crate::seed;
 
 /// Retries an async function while `should_retry` accepts its error, and returns the function's own result.
 ///
-/// It makes up to 3 attempts, with exponential backoff and jitter, and starts none after 30 s. A running attempt is never
-/// cancelled. Accept only errors after which the call is safe to repeat. For other settings or a retry budget, use
-/// [`RetryPolicy::run_if`]. If the function needs `&mut self`, use [`retry_if_mut`](super::retry_if_mut).
+/// It makes up to 3 attempts, with exponential backoff and jitter, and starts none after 30 s. A running
+/// attempt is never cancelled. Accept only errors after which the call is safe to repeat. For other settings
+/// or a retry budget, use [`RetryPolicy::run_if`]. If the function needs `&mut self`, use
+/// [`retry_if_mut`](super::retry_if_mut).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -52,8 +53,9 @@ where
 impl RetryPolicy {
     /// Runs an async function under this policy, as [`retry_if`] does with the defaults.
     ///
-    /// `should_retry` alone decides what is safe to repeat, so [`idempotent`](Self::idempotent) is not needed.
-    /// [`RetryConfig::total`] stops retries but no running attempt, which would leave no error to return.
+    /// `should_retry` alone decides what is safe to repeat, so [`idempotent`](Self::idempotent) is not
+    /// needed. [`RetryConfig::total`] stops retries but no running attempt, which would leave no error to
+    /// return.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)]

@@ -12,11 +12,11 @@ type Retrying<Op> = Call<Arc<Pipeline<TokioClock>>, TokioClock, Op, ByResult>;
 
 /// Retries an async function that is safe to repeat: up to 3 attempts, with exponential backoff and jitter.
 ///
-/// No attempt starts after 30 s, but a running one is not cancelled unless you set a deadline with [`Call::until`].
-/// [`retry_if`](super::retry_if) takes a predicate and returns the function's own error.
+/// No attempt starts after 30 s, but a running one is not cancelled unless you set a deadline with
+/// [`Call::until`]. [`retry_if`](super::retry_if) takes a predicate and returns the function's own error.
 ///
-/// Any `Err` is retried, unless you classify it with [`Call::classify`]. There is no retry budget; for that or other
-/// settings, use [`RetryPolicy::run`].
+/// Any `Err` is retried, unless you classify it with [`Call::classify`]. There is no retry budget; for that
+/// or other settings, use [`RetryPolicy::run`].
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -29,7 +29,8 @@ type Retrying<Op> = Call<Arc<Pipeline<TokioClock>>, TokioClock, Op, ByResult>;
 ///
 /// # Errors
 ///
-/// The call fails with a [`CallError`](crate::CallError), which has the last error and the reason that retries stopped.
+/// The call fails with a [`CallError`](crate::CallError), which has the last error and the reason that
+/// retries stopped.
 ///
 /// # Panics
 ///

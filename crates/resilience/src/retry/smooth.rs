@@ -6,10 +6,11 @@ use quorate_core::Rng;
 
 use crate::rate::Rate;
 
-/// Exponential backoff with Polly's "decorrelated jitter V2", which avoids clusters of retries at each doubling.
+/// Exponential backoff with Polly's "decorrelated jitter V2", which avoids clusters of retries at each
+/// doubling.
 ///
-/// Each delay is the rise of a smooth exponential curve between two random points. Delays range from zero to `longest`.
-/// The arithmetic uses `libm`, so results match across platforms.
+/// Each delay is the rise of a smooth exponential curve between two random points. Delays range from zero to
+/// `longest`. The arithmetic uses `libm`, so results match across platforms.
 ///
 /// ```
 /// use std::time::Duration;
@@ -47,7 +48,8 @@ impl SmoothBackoff {
         self.next_at(share)
     }
 
-    /// Like [`next_pause`](Self::next_pause), but uses `share`, clamped to between 0 and 1, as the random value.
+    /// Like [`next_pause`](Self::next_pause), but uses `share`, clamped to between 0 and 1, as the random
+    /// value.
     pub fn next_at(&mut self, share: f64) -> Duration {
         let share = if share > 0.0 { share.min(1.0) } else { 0.0 };
         let at = f64::from(self.attempt) + share;

@@ -92,9 +92,9 @@ impl RetryState {
         if lacks_token {
             return Err(NoRetry::Budget);
         }
-        // As in gRPC proposal A6, each repeat of a request that may have reached a server is charged. In an outage, so are the
-        // others, which would only multiply the connection attempts. The budget comes last, so that it pays only for a retry
-        // that happens.
+        // As in gRPC proposal A6, each repeat of a request that may have reached a server is charged. In an
+        // outage, so are the others, which would only multiply the connection attempts. The budget comes
+        // last, so that it pays only for a retry that happens.
         if !is_unsent || is_outage {
             if let Some(budget) = &policy.budget {
                 self.charge = Some(budget.withdraw(now, Some(&failure)).ok_or(NoRetry::Budget)?);
@@ -149,7 +149,8 @@ impl RetryState {
             None if is_failover => Duration::ZERO,
             None => next_pause(),
         };
-        // A retry that returns to a backend that has been tried obeys the hints of the backends that the call has left.
+        // A retry that returns to a backend that has been tried obeys the hints of the backends that the call
+        // has left.
         Ok(if is_failover { pause } else { pause.max(self.postponed.since(now)) })
     }
 }

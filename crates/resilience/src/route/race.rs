@@ -5,9 +5,11 @@
 pub enum Standing {
     /// It ends the call.
     Decisive,
-    /// It ends the call unless an earlier attempt is open or has a `Conflict`, because it may be the server's reaction to a duplicate.
+    /// It ends the call unless an earlier attempt is open or has a `Conflict`, because it may be the server's
+    /// reaction to a duplicate.
     Final,
-    /// It is held while any other attempt is open, because it may be the effect of a later one. It is not retried.
+    /// It is held while any other attempt is open, because it may be the effect of a later one. It is not
+    /// retried.
     Conflict,
     /// It is held while any other attempt is open, and may be retried.
     Provisional,
@@ -48,9 +50,11 @@ impl<R> Race<R> {
         self.open.first().is_some_and(|oldest| *oldest < attempt)
     }
 
-    /// Ends an attempt, whose `standing` is `None` if it got no response. Returns the result of the race, once there is one.
+    /// Ends an attempt, whose `standing` is `None` if it got no response. Returns the result of the race,
+    /// once there is one.
     ///
-    /// If no response ends the call, the result is the response of the earliest attempt that got one, or else the last error.
+    /// If no response ends the call, the result is the response of the earliest attempt that got one, or else
+    /// the last error.
     pub fn end(&mut self, attempt: usize, standing: Option<Standing>, result: R) -> Option<R> {
         self.open.retain(|open| *open != attempt);
         let follows_conflict =

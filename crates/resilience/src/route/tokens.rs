@@ -1,7 +1,8 @@
 //! The tokens that pay for repeats of slow attempts, after the retry throttling of gRPC proposal A6.
 //!
-//! A slow server may be an overloaded one, and repeats would keep it so. The retry budget cannot prevent that, because it
-//! refills with time and with calls that fail. These tokens come only from calls that succeed.
+//! A slow server may be an overloaded one, and repeats would keep it so. The retry budget cannot prevent
+//! that, because it refills with time and with calls that fail. These tokens come only from calls that
+//! succeed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
@@ -11,7 +12,8 @@ use std::task::{Context, Poll, Waker};
 /// The bucket of one client. It starts full.
 #[derive(Debug)]
 pub struct HedgeTokens {
-    /// In successes, of which [`TOKEN`] make a token. It is negative while calls have [borrowed](HedgeAccount::may_borrow).
+    /// In successes, of which [`TOKEN`] make a token. It is negative while calls have
+    /// [borrowed](HedgeAccount::may_borrow).
     balance: AtomicI32,
     waiters: Mutex<Waiters>,
 }
@@ -80,7 +82,8 @@ impl HedgeAccount {
         self.tokens.balance.load(Relaxed) >= TOKEN
     }
 
-    /// Waits until the bucket holds a token. It reserves none, so a call that is not polled holds up no other.
+    /// Waits until the bucket holds a token. It reserves none, so a call that is not polled holds up no
+    /// other.
     pub fn poll_token(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         // The check is under the lock, so that a refill cannot pass between it and the registration.
         let mut waiters = self.tokens.waiters();
@@ -98,7 +101,8 @@ impl HedgeAccount {
 
     /// Whether the call may take a token from an empty bucket, for a hedge to an untried backend.
     ///
-    /// It may once it has paid for one. Otherwise all tokens could go to hedges that are stuck too, and no call would succeed.
+    /// It may once it has paid for one. Otherwise all tokens could go to hedges that are stuck too, and no
+    /// call would succeed.
     pub fn may_borrow(&self) -> bool {
         self.spent > 0
     }
@@ -109,7 +113,8 @@ impl HedgeAccount {
         self.spent += 1;
     }
 
-    /// Returns the token of a hedge that reached no server. It wakes no other call, because this one needs the token again.
+    /// Returns the token of a hedge that reached no server. It wakes no other call, because this one needs
+    /// the token again.
     pub fn refund_unsent(&mut self) {
         if self.spent > 0 {
             self.spent -= 1;
@@ -119,7 +124,8 @@ impl HedgeAccount {
 
     /// Returns the tokens of a call in which a hedge has overtaken an earlier attempt.
     ///
-    /// In a server's queue, a hedge stands behind the earlier attempt. So a hedge that wins shows a stuck attempt, not overload.
+    /// In a server's queue, a hedge stands behind the earlier attempt. So a hedge that wins shows a stuck
+    /// attempt, not overload.
     pub fn refund_all(&mut self) {
         let gained = self.tokens.add(std::mem::take(&mut self.spent).saturating_mul(TOKEN));
         self.tokens.wake(gained);

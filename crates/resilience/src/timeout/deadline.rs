@@ -7,9 +7,9 @@ use quorate_core::Time;
 
 /// The time by which a call must finish, on this process's clock.
 ///
-/// Propagate it so that downstream services stop working for callers that gave up. Clocks of different processes are
-/// not comparable, so send the time [`left`](Self::left), for example as a `grpc-timeout` header. That ignores network
-/// delay, so leave a margin.
+/// Propagate it so that downstream services stop working for callers that gave up. Clocks of different
+/// processes are not comparable, so send the time [`left`](Self::left), for example as a `grpc-timeout`
+/// header. That ignores network delay, so leave a margin.
 ///
 /// ```
 /// use std::time::Duration;

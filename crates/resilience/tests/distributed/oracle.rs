@@ -1,4 +1,5 @@
-//! The distributed limiter beside one local limiter, on the same arrivals, through random deploys and resizing.
+//! The distributed limiter beside one local limiter, on the same arrivals, through random deploys and
+//! resizing.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -23,7 +23,8 @@ fn response(status: u16, headers: Headers) -> Response<()> {
         .expect("valid")
 }
 
-/// Sends a request to a server that always gives one answer, or none. Returns the attempts and the time taken.
+/// Sends a request to a server that always gives one answer, or none. Returns the attempts and the time
+/// taken.
 async fn attempts(request: http::request::Builder, answer: Option<(u16, Headers)>) -> (u32, Duration) {
     let (count, start) = (&AtomicU32::new(0), Instant::now());
     let server = service_fn(move |_| async move {

@@ -66,8 +66,8 @@ fn an_admission_goes_to_the_next_slice_once() {
         };
         admission.record(at(1_500), false);
         other.join().expect("it doesn't panic");
-        // All three are within the span. Of two calls that start a slice concurrently, one may count in the previous
-        // slice.
+        // All three are within the span. Of two calls that start a slice concurrently, one may count in the
+        // previous slice.
         assert_eq!(admission.refusing(at(1_500)).get(), 750_000);
     });
 }

@@ -10,8 +10,9 @@ use crate::{Error, Location, POINTS_MAX};
 
 /// Returns a partition key's token under the Murmur3Partitioner of Cassandra and ScyllaDB.
 ///
-/// The token is the first half of MurmurHash3 x64 128 with seed 0. As in Cassandra, bytes after the last full 16-byte
-/// block are sign-extended. `i64::MIN` is reserved for the empty key; another key with that hash gets `i64::MAX`.
+/// The token is the first half of MurmurHash3 x64 128 with seed 0. As in Cassandra, bytes after the last full
+/// 16-byte block are sign-extended. `i64::MIN` is reserved for the empty key; another key with that hash gets
+/// `i64::MAX`.
 pub fn cassandra_token(key: &[u8]) -> i64 {
     if key.is_empty() {
         return i64::MIN;
@@ -105,7 +106,8 @@ impl CassandraRing {
 
 placement!(CassandraRing);
 
-/// Cassandra's NetworkTopologyStrategy: a replication factor per datacenter, on distinct racks where possible.
+/// Cassandra's NetworkTopologyStrategy: a replication factor per datacenter, on distinct racks where
+/// possible.
 ///
 /// ```
 /// use quorate_ring::compat::{CassandraReplicas, CassandraRing};
@@ -139,11 +141,12 @@ impl CassandraReplicas {
         Ok(Self { ring, topology })
     }
 
-    /// Returns a partition key's replicas for `(datacenter, replication factor)` pairs, grouped in that order.
+    /// Returns a partition key's replicas for `(datacenter, replication factor)` pairs, grouped in that
+    /// order.
     ///
-    /// Each group is the set that Cassandra picks, limited by the datacenter's size. Cassandra's snitch may order it
-    /// differently. A datacenter without nodes contributes none, so compute quorums from the replication factors, not
-    /// from the result's length.
+    /// Each group is the set that Cassandra picks, limited by the datacenter's size. Cassandra's snitch may
+    /// order it differently. A datacenter without nodes contributes none, so compute quorums from the
+    /// replication factors, not from the result's length.
     ///
     /// # Errors
     ///

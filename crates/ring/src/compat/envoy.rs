@@ -13,8 +13,9 @@ use crate::{Error, Placement};
 
 /// A ring compatible with Envoy's `ring_hash` load balancer.
 ///
-/// List hosts in Envoy's order, which decides how fractional virtual node counts are rounded. If Envoy hashes a host by
-/// name (`use_hostname_for_hashing`) or by its `hash_key` metadata, pass that text to [`Server::portless`].
+/// List hosts in Envoy's order, which decides how fractional virtual node counts are rounded. If Envoy hashes
+/// a host by name (`use_hostname_for_hashing`) or by its `hash_key` metadata, pass that text to
+/// [`Server::portless`].
 ///
 /// Keys are hashed like a single header value. For a policy that combines several, pass the hash to
 /// [`owner_of`](Self::owner_of).
@@ -31,12 +32,13 @@ impl EnvoyRing {
         Self::with_bounds(1024, 8 << 20, list)
     }
 
-    /// Creates a ring with the given `minimum_ring_size` and `maximum_ring_size`, from 1 to 8,388,608. If servers
-    /// outnumber virtual nodes, some get no keys.
+    /// Creates a ring with the given `minimum_ring_size` and `maximum_ring_size`, from 1 to 8,388,608. If
+    /// servers outnumber virtual nodes, some get no keys.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for invalid limits or a weight of 0, [`Error::DuplicateNode`] or [`Error::TooManyPoints`].
+    /// [`Error::Config`] for invalid limits or a weight of 0, [`Error::DuplicateNode`] or
+    /// [`Error::TooManyPoints`].
     pub fn with_bounds(
         size_min: u32,
         size_max: u32,
@@ -45,8 +47,8 @@ impl EnvoyRing {
         Self::build(|label| xxh64(label, 0), size_min, size_max, list)
     }
 
-    /// Like [`with_bounds`](Self::with_bounds), for `hash_function: MURMUR_HASH_2`. This changes how hosts are hashed,
-    /// but not keys.
+    /// Like [`with_bounds`](Self::with_bounds), for `hash_function: MURMUR_HASH_2`. This changes how hosts
+    /// are hashed, but not keys.
     ///
     /// # Errors
     ///
@@ -143,8 +145,8 @@ impl EnvoyMaglev {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for an invalid size or a weight of 0, [`Error::DuplicateNode`], or [`Error::TooManyNodes`] if
-    /// servers outnumber entries.
+    /// [`Error::Config`] for an invalid size or a weight of 0, [`Error::DuplicateNode`], or
+    /// [`Error::TooManyNodes`] if servers outnumber entries.
     pub fn with_table(size: u32, list: impl IntoIterator<Item = Server>) -> Result<Self, Error> {
         if !(3..=5_000_011).contains(&size) || !is_prime(size) {
             return Err(Error::Config { field: "size", reason: "must be a prime of 3 to 5,000,011" });
@@ -215,8 +217,9 @@ fn fill(size: u64, list: &[(String, Server)]) -> Vec<u32> {
         })
         .collect();
     let heaviest = entries.iter().map(|entry| entry.weight).fold(0.0, f64::max);
-    // Envoy visits every host in every round and skips those ahead of their target. This computes each host's next
-    // round with the same comparison. Otherwise a host with a millionth of the weight would cost a million rounds.
+    // Envoy visits every host in every round and skips those ahead of their target. This computes each host's
+    // next round with the same comparison. Otherwise a host with a millionth of the weight would cost a
+    // million rounds.
     let mut queue: BinaryHeap<Reverse<(u64, usize)>> =
         (0..entries.len()).map(|entry| Reverse((1, entry))).collect();
     let mut table = vec![FREE; if entries.is_empty() { 0 } else { size as usize }];
@@ -234,8 +237,8 @@ fn fill(size: u64, list: &[(String, Server)]) -> Vec<u32> {
     table
 }
 
-/// The first round after `round` in which the host's weight times the round has reached its target. The quotient is
-/// within one of it, and the product, as Envoy rounds it, decides.
+/// The first round after `round` in which the host's weight times the round has reached its target. The
+/// quotient is within one of it, and the product, as Envoy rounds it, decides.
 fn due(entry: &Entry, round: u64) -> u64 {
     let near = (entry.target / entry.weight) as u64;
     let mut due = near.saturating_sub(1).max(round + 1);

@@ -4,8 +4,8 @@ use crate::jump::{FACTOR, round_to_53};
 
 /// Returns the bucket in `0..buckets` that Guava's `Hashing.consistentHash` picks, or 0 if `buckets` is 0.
 ///
-/// It differs from the published jump hash for very rare hashes. Guava rounds once instead of twice, and has a 32-bit
-/// addition that overflows about once in two billion steps.
+/// It differs from the published jump hash for very rare hashes. Guava rounds once instead of twice, and has
+/// a 32-bit addition that overflows about once in two billion steps.
 pub fn guava_jump(hash: u64, buckets: u32) -> u32 {
     let mut state = hash;
     let mut candidate = 0;

@@ -7,9 +7,9 @@ use crate::Error;
 
 /// The ketama ring used by memcached clients.
 ///
-/// List servers in the same order as the other clients, because the first server wins a hash collision. In the weighted
-/// variants, a server gets its share of `40 · servers` digests with four virtual nodes each, so a membership change can
-/// affect all servers.
+/// List servers in the same order as the other clients, because the first server wins a hash collision. In
+/// the weighted variants, a server gets its share of `40 · servers` digests with four virtual nodes each, so
+/// a membership change can affect all servers.
 #[doc(alias("memcached"))]
 #[derive(Clone, Debug)]
 pub struct KetamaRing(Points<u32>);
@@ -25,8 +25,8 @@ pub enum KetamaHash {
 }
 
 impl KetamaRing {
-    /// Creates a ring compatible with libketama. It hashes `host:port-number` and reproduces libketama's floating-point
-    /// rounding.
+    /// Creates a ring compatible with libketama. It hashes `host:port-number` and reproduces libketama's
+    /// floating-point rounding.
     ///
     /// # Errors
     ///
@@ -43,7 +43,8 @@ impl KetamaRing {
     /// Creates a ring compatible with libmemcached's `MEMCACHED_BEHAVIOR_KETAMA_WEIGHTED`.
     ///
     /// libmemcached also enables that mode for a consistent distribution when any weight exceeds 1. It hashes
-    /// `host-number` on port 11211 and `host:port-number` on others. Pass 1 for a weight that is omitted or 0 there.
+    /// `host-number` on port 11211 and `host:port-number` on others. Pass 1 for a weight that is omitted or 0
+    /// there.
     ///
     /// # Errors
     ///
@@ -52,8 +53,8 @@ impl KetamaRing {
         Self::weighted(servers, share_of_digests, memcached_label)
     }
 
-    /// Creates a ring compatible with libmemcached's plain `MEMCACHED_BEHAVIOR_KETAMA`, with 100 separately hashed
-    /// virtual nodes per server.
+    /// Creates a ring compatible with libmemcached's plain `MEMCACHED_BEHAVIOR_KETAMA`, with 100 separately
+    /// hashed virtual nodes per server.
     ///
     /// # Errors
     ///
@@ -79,8 +80,8 @@ impl KetamaRing {
         Ok(Self(Points::new(points, list.iter().map(|server| server.id).collect(), hash)))
     }
 
-    /// Creates a ring compatible with libmemcached's weighted `MEMCACHED_DISTRIBUTION_CONSISTENT_KETAMA_SPY`. It is
-    /// like [`libmemcached`](Self::libmemcached), but hashes `/host:port-number` on all ports.
+    /// Creates a ring compatible with libmemcached's weighted `MEMCACHED_DISTRIBUTION_CONSISTENT_KETAMA_SPY`.
+    /// It is like [`libmemcached`](Self::libmemcached), but hashes `/host:port-number` on all ports.
     ///
     /// # Errors
     ///
@@ -91,7 +92,8 @@ impl KetamaRing {
         })
     }
 
-    /// This must match the originals' floating point bit for bit. IEEE 754 specifies each of these operations exactly.
+    /// This must match the originals' floating point bit for bit. IEEE 754 specifies each of these operations
+    /// exactly.
     fn weighted(
         list: impl IntoIterator<Item = Server>,
         digests: impl Fn(f32, f32) -> f32,
@@ -115,7 +117,8 @@ impl KetamaRing {
 
 placement!(KetamaRing);
 
-/// `(float)(percent * 160 / 4 * (float)live + 0.0000000001F)`, whose addition is too small to change a number of 1 and more.
+/// `(float)(percent * 160 / 4 * (float)live + 0.0000000001F)`, whose addition is too small to change a number
+/// of 1 and more.
 fn share_of_digests(share: f32, count: f32) -> f32 {
     share * 160.0 / 4.0 * count + 1e-10
 }

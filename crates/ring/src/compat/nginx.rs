@@ -9,11 +9,11 @@ use crate::Error;
 /// Each unit of weight has 160 virtual nodes, each the CRC-32 of the host, the port and the previous one.
 ///
 /// - Write hosts as in the nginx configuration. For pingora, omit the brackets of IPv6 addresses.
-/// - Use [`Server::portless`] for a server without a port, because nginx then hashes an empty port, not `80`. Also use
-///   it for a Unix socket, with the path and no `unix:` prefix.
+/// - Use [`Server::portless`] for a server without a port, because nginx then hashes an empty port, not `80`.
+///   Also use it for a Unix socket, with the path and no `unix:` prefix.
 /// - nginx sends requests with an empty key round robin. Here, as in pingora, the empty key has an owner.
-/// - The first server listed wins a hash collision. Use configuration order to match nginx (given a stable `qsort`,
-///   such as glibc's), or address order to match pingora's v2 ring.
+/// - The first server listed wins a hash collision. Use configuration order to match nginx (given a stable
+///   `qsort`, such as glibc's), or address order to match pingora's v2 ring.
 #[doc(alias("pingora"))]
 #[derive(Clone, Debug)]
 pub struct NginxRing(Points<u32>);

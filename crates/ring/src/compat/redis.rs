@@ -8,8 +8,8 @@ use crate::{Error, Placement};
 
 /// Returns a key's Redis Cluster hash slot, from 0 to 16,383, using the CRC-16 of the key or its hash tag.
 ///
-/// The hash tag is the text between the first `{` and the next `}`, if it is not empty. Keys with the same tag share a
-/// slot.
+/// The hash tag is the text between the first `{` and the next `}`, if it is not empty. Keys with the same
+/// tag share a slot.
 ///
 /// ```
 /// use quorate_ring::compat::redis_slot;

@@ -14,8 +14,8 @@ pub struct Diff {
     pub from_epoch: u64,
     /// The new ring's epoch.
     pub to_epoch: u64,
-    /// The moved ranges, sorted and disjoint. Adjacent ranges with the same source and destination are merged, except
-    /// across the wrap-around.
+    /// The moved ranges, sorted and disjoint. Adjacent ranges with the same source and destination are
+    /// merged, except across the wrap-around.
     pub moves: Vec<Moved>,
 }
 
@@ -110,8 +110,8 @@ impl ReplicaMove {
 /// # }
 /// ```
 ///
-/// The picture, from the `ring_picture` example, shows a fifth node joining a ring with 12 virtual nodes per node,
-/// compared with `hash % n`. Black marks the keys that move.
+/// The picture, from the `ring_picture` example, shows a fifth node joining a ring with 12 virtual nodes per
+/// node, compared with `hash % n`. Black marks the keys that move.
 ///
 #[doc = include_str!("../../docs/ring_picture.svg")]
 pub fn diff(before: &Ring, after: &Ring) -> Diff {
@@ -133,8 +133,8 @@ pub fn diff(before: &Ring, after: &Ring) -> Diff {
 
 /// Returns the exact hash ranges whose set of `count` replicas changes, ignoring order.
 ///
-/// Use it to decide what a replicated store must copy and may delete. Costs two ring walks per virtual node of either
-/// ring.
+/// Use it to decide what a replicated store must copy and may delete. Costs two ring walks per virtual node
+/// of either ring.
 ///
 /// ```
 /// use quorate_ring::movement::diff_owners;

@@ -1,7 +1,8 @@
-//! The ring's table of points, laid out so that a lookup reads one cache line. The design page shows the layout.
+//! The ring's table of points, laid out so that a lookup reads one cache line. The design page shows the
+//! layout.
 //!
-//! A *line* is a bucket for one range of positions, and a *lane* is one of its 16 entries. `grid` maps a position to its line, `build`
-//! fills a new table with the sorting `network`, and `edit` changes a copy.
+//! A *line* is a bucket for one range of positions, and a *lane* is one of its 16 entries. `grid` maps a
+//! position to its line, `build` fills a new table with the sorting `network`, and `edit` changes a copy.
 
 use wide::{CmpGt, i8x16, i16x16};
 
@@ -19,11 +20,12 @@ use grid::Grid;
 
 /// A ring's virtual nodes (points), bucketed into lines that each cover an equal range of positions.
 ///
-/// An [`Entry`] has four 16-bit words. A line's first half is one cache line with the outer words, which decide all but
-/// about one lookup in 8,000. Its second half holds the inner words.
+/// An [`Entry`] has four 16-bit words. A line's first half is one cache line with the outer words, which
+/// decide all but about one lookup in 8,000. Its second half holds the inner words.
 pub(crate) struct Lines {
     grid: Grid,
-    /// The first halves of [`BLOCK`] lines, their second halves, the first halves of the next ones, and so on.
+    /// The first halves of [`BLOCK`] lines, their second halves, the first halves of the next ones, and so
+    /// on.
     halves: Vec<Half>,
     /// The number of points in each line's lanes, or [`SPILLED`] if the line has spilled.
     counts: Vec<u8>,
@@ -35,19 +37,19 @@ pub(crate) struct Lines {
     has_wide_slots: bool,
 }
 
-/// A point within its line: 40 bits of position above 24 bits of slot. It is biased to a signed number, because
-/// baseline x86-64 has only signed SIMD comparisons.
+/// A point within its line: 40 bits of position above 24 bits of slot. It is biased to a signed number,
+/// because baseline x86-64 has only signed SIMD comparisons.
 type Entry = i64;
 
 /// Two of the four words of each lane.
 #[derive(Clone, Copy)]
 #[repr(align(64))]
 struct Half {
-    /// In a first half: the entries' upper 16 bits, sorted, with `i16::MAX` in empty lanes. In a second half: the next
-    /// 16 bits.
+    /// In a first half: the entries' upper 16 bits, sorted, with `i16::MAX` in empty lanes. In a second half:
+    /// the next 16 bits.
     keys: [i16; LANES],
-    /// In a first half: the slots' lower 16 bits. The lane after the last point has the slot of the ring's next point,
-    /// and later lanes are arbitrary. In a second half: the 16 bits above these.
+    /// In a first half: the slots' lower 16 bits. The lane after the last point has the slot of the ring's
+    /// next point, and later lanes are arbitrary. In a second half: the 16 bits above these.
     slots: [u16; LANES],
 }
 
@@ -75,8 +77,9 @@ impl Lines {
         self.points
     }
 
-    /// The fast path: the slot of the first point at or after the hash, from a line's first half only. It fails if the
-    /// ring is empty, if 16 bits do not decide, past the last lane, or if the ring has over 65,536 slots.
+    /// The fast path: the slot of the first point at or after the hash, from a line's first half only. It
+    /// fails if the ring is empty, if 16 bits do not decide, past the last lane, or if the ring has over
+    /// 65,536 slots.
     #[inline]
     pub(super) fn slot(&self, hash: u64) -> Option<u16> {
         let (line, entry) = self.grid.locate(hash);
@@ -185,7 +188,8 @@ impl Lines {
 impl Half {
     const BLANK: Self = Self { keys: [i16::MAX; LANES], slots: [0; LANES] };
 
-    /// The number of keys below this one. The keys are sorted, so it is the comparison mask's number of trailing zeros.
+    /// The number of keys below this one. The keys are sorted, so it is the comparison mask's number of
+    /// trailing zeros.
     #[inline]
     fn before(&self, key: i16) -> usize {
         let below = i16x16::splat(key).cmp_gt(i16x16::new(self.keys));
@@ -203,8 +207,8 @@ fn write(first: &mut Half, second: &mut Half, lane: usize, entry: Entry) {
     second.slots[lane] = (entry >> 16) as u16;
 }
 
-/// The number of lines for this many points: as many as the memory target allows. At 8.5 points per sixteen lanes, one
-/// line in a hundred spills. A few lines are subtracted for the fixed overhead of small rings.
+/// The number of lines for this many points: as many as the memory target allows. At 8.5 points per sixteen
+/// lanes, one line in a hundred spills. A few lines are subtracted for the fixed overhead of small rings.
 fn line_count(points: usize) -> usize {
     ((points * 2).saturating_sub(96) / 17).max(points.div_ceil(12))
 }
@@ -214,7 +218,8 @@ pub(super) const NARROW_SLOTS_MAX: usize = 1 << 16;
 
 const LANES: usize = 16;
 
-/// The number of lines whose first halves are contiguous. They fill one memory page, so lookups touch few pages.
+/// The number of lines whose first halves are contiguous. They fill one memory page, so lookups touch few
+/// pages.
 const BLOCK: usize = 64;
 
 /// The count that marks a line with spilled points.

@@ -39,8 +39,8 @@ impl Snapshot {
         Ok(Self { config: self.config, members, ids, free, lines, live })
     }
 
-    /// Assigns each node its existing slot, a free one or a new one. The slots of removed nodes become free only in the
-    /// next update.
+    /// Assigns each node its existing slot, a free one or a new one. The slots of removed nodes become free
+    /// only in the next update.
     fn assign_slots(&self, after: &[Node]) -> SlotAssignment {
         let mut free = self.free.clone();
         let mut slots = self.ids.len() as u32;

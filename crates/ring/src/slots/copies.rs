@@ -1,8 +1,8 @@
 //! Plans the non-primary replicas of a slot table.
 //!
-//! Each slot has `per_slot` *positions* for them. A pass keeps the current holders where it can. It then gives the open positions to
-//! nodes below their targets (`fill`), swaps where no such node fits (`exchange`), and fills what is left regardless of balance
-//! (`complete`).
+//! Each slot has `per_slot` *positions* for them. A pass keeps the current holders where it can. It then
+//! gives the open positions to nodes below their targets (`fill`), swaps where no such node fits
+//! (`exchange`), and fills what is left regardless of balance (`complete`).
 
 use std::collections::BinaryHeap;
 
@@ -12,8 +12,8 @@ use super::spread::{Shares, Spread};
 use crate::Node;
 use crate::hash::mix;
 
-/// Assigns the non-primary replicas, and returns their number per slot and their nodes. Prefers zone spread, then
-/// balance, then keeping existing replicas.
+/// Assigns the non-primary replicas, and returns their number per slot and their nodes. Prefers zone spread,
+/// then balance, then keeping existing replicas.
 pub(super) fn balance(
     nodes: &[Node],
     zones: Vec<usize>,
@@ -27,8 +27,8 @@ pub(super) fn balance(
     }
     let spread = Spread::new(nodes, zones, per_slot + 1);
     let mut assignment = assign(nodes, &spread, current, owners, per_slot);
-    // Rounding and zone limits depend on the current assignment. Repeat until nothing improves, or applying a plan
-    // would leave another one to apply.
+    // Rounding and zone limits depend on the current assignment. Repeat until nothing improves, or applying a
+    // plan would leave another one to apply.
     for _ in 0..PASSES_MAX {
         if !assignment.better {
             break;
@@ -84,8 +84,8 @@ struct Zone {
     nodes: BinaryHeap<Deficit>,
 }
 
-/// A node and its deficit. Nodes that must hold every slot come first, because they cannot skip one. Ties rotate, or a
-/// node would mostly replicate the slots of the node before it.
+/// A node and its deficit. Nodes that must hold every slot come first, because they cannot skip one. Ties
+/// rotate, or a node would mostly replicate the slots of the node before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Deficit {
     everywhere: bool,
@@ -195,8 +195,9 @@ impl<'a> Assigner<'a> {
         }
     }
 
-    /// Assigns each open position to a node with a deficit, and returns the positions where none fits. Visits the slots
-    /// in an order unrelated to their owners, so that one owner's replicas spread over all other nodes.
+    /// Assigns each open position to a node with a deficit, and returns the positions where none fits. Visits
+    /// the slots in an order unrelated to their owners, so that one owner's replicas spread over all other
+    /// nodes.
     fn fill(&mut self) -> Vec<usize> {
         let mut slots: Vec<usize> = (0..self.owners.len()).collect();
         slots.sort_unstable_by_key(|slot| mix(*slot as u64));
@@ -229,8 +230,8 @@ impl<'a> Assigner<'a> {
         }
     }
 
-    /// Picks the node with the largest deficit in the zone with the largest deficit, and decrements it. If a position
-    /// is given, the node must fit there.
+    /// Picks the node with the largest deficit in the zone with the largest deficit, and decrements it. If a
+    /// position is given, the node must fit there.
     fn take(&mut self, position: Option<usize>) -> Option<u32> {
         let mut tried = Vec::new();
         let mut passed = Vec::new();
@@ -244,7 +245,8 @@ impl<'a> Assigner<'a> {
                     break;
                 }
                 passed.push(candidate);
-                // If this node already holds the slot, another in its zone may fit. Otherwise the zone itself is at its limit.
+                // If this node already holds the slot, another in its zone may fit. Otherwise the zone itself
+                // is at its limit.
                 let holds = self.other_holders(position).any(|holder| holder == candidate.node);
                 found = if holds { self.deficits[zone].nodes.pop() } else { None };
             }
@@ -258,8 +260,8 @@ impl<'a> Assigner<'a> {
         }
     }
 
-    /// Fills positions where no node with a deficit fits, by a swap: the node takes a position in another slot, whose
-    /// holder moves here.
+    /// Fills positions where no node with a deficit fits, by a swap: the node takes a position in another
+    /// slot, whose holder moves here.
     fn exchange(&mut self, stuck: &[usize]) {
         let positions = self.others.len();
         // Each node's search cursor. It makes one pass, except for slots that the node had to leave.
@@ -314,8 +316,8 @@ impl<'a> Assigner<'a> {
     }
 }
 
-/// The limit on passes over the table for all swaps together. Only nodes that hold most slots search far, and those are
-/// few.
+/// The limit on passes over the table for all swaps together. Only nodes that hold most slots search far, and
+/// those are few.
 const ROUNDS_MAX: usize = 64;
 
 /// The same limit when zone constraints can make a search fail.

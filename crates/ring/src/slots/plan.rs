@@ -19,7 +19,8 @@ pub struct SlotMove {
 }
 
 impl SlotMove {
-    /// The nodes that must receive the slot's data before the move. Empty if existing replicas only change roles.
+    /// The nodes that must receive the slot's data before the move. Empty if existing replicas only change
+    /// roles.
     pub fn gained(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.after.iter().copied().filter(|node| !self.before.contains(node))
     }
@@ -107,8 +108,8 @@ impl Holders {
     }
 }
 
-/// Balances the primaries with the fewest changes. Promotes an existing replica that is below its target where
-/// possible. Other slots move lowest first, to nodes in ID order.
+/// Balances the primaries with the fewest changes. Promotes an existing replica that is below its target
+/// where possible. Other slots move lowest first, to nodes in ID order.
 fn balance_primaries(nodes: &[Node], current: &Holders) -> Vec<u32> {
     let mut owners = current.owners.clone();
     let mut held = vec![0u32; nodes.len()];
@@ -152,8 +153,8 @@ pub(super) fn difference(from: &[u32], take: &[u32]) -> Vec<u32> {
     from.iter().zip(take).map(|(from, take)| from.saturating_sub(*take)).collect()
 }
 
-/// Apportions `total` by weight, capped by `room`. Shares round down. The remainder goes first to those that already
-/// hold more (which saves a move), then by largest fraction, then by lowest index.
+/// Apportions `total` by weight, capped by `room`. Shares round down. The remainder goes first to those that
+/// already hold more (which saves a move), then by largest fraction, then by lowest index.
 pub(super) fn targets(weights: &[u64], held: &[u32], mut total: u64, room: &[u32]) -> Vec<u32> {
     let mut targets = vec![0u32; weights.len()];
     let mut open: Vec<usize> = (0..weights.len()).filter(|at| weights[*at] > 0).collect();

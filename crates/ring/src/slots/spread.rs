@@ -4,8 +4,8 @@ use super::plan::targets;
 use crate::Node;
 use crate::topology::rounds;
 
-/// How each slot's copies are spread over zones: round-robin among the zones that have nodes left. The last round may
-/// be partial.
+/// How each slot's copies are spread over zones: round-robin among the zones that have nodes left. The last
+/// round may be partial.
 pub(super) struct Spread {
     /// The zone of each node.
     zones: Vec<usize>,
@@ -51,7 +51,8 @@ impl Spread {
         has < self.rounds || (has == self.rounds && last() < self.last * (self.rounds + 1))
     }
 
-    /// Apportions each slot's `per_slot` non-primary replicas by weight: first to zones, then to the nodes in each.
+    /// Apportions each slot's `per_slot` non-primary replicas by weight: first to zones, then to the nodes in
+    /// each.
     pub(super) fn shares(
         &self,
         nodes: &[Node],

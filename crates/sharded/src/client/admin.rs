@@ -13,15 +13,16 @@ use crate::protocol::{Acted, Admin, Request, Whole};
 use crate::state::metadata::{Metadata, Rejection};
 use crate::{Error, NodeState, RangeStatus, Shard, Status};
 
-/// A remote client needs [`remote_admin`](crate::Config::remote_admin) for these, and a credential that may administer.
+/// A remote client needs [`remote_admin`](crate::Config::remote_admin) for these, and a credential that may
+/// administer.
 impl<S: Shard> Client<S> {
-    /// Moves all replicas off a node, which may be dead, and removes it permanently. It returns when the node can be stopped,
-    /// however long the moves take. Repeating it is safe.
+    /// Moves all replicas off a node, which may be dead, and removes it permanently. It returns when the node
+    /// can be stopped, however long the moves take. Repeating it is safe.
     ///
     /// # Errors
     ///
-    /// [`Error::Rejected`] for an unknown node or if too few would remain. Later, [`Error::DrainBlocked`] if only ranges without
-    /// a majority are left, or [`Error::DrainNeedsNode`].
+    /// [`Error::Rejected`] for an unknown node or if too few would remain. Later, [`Error::DrainBlocked`] if
+    /// only ranges without a majority are left, or [`Error::DrainNeedsNode`].
     ///
     /// # Cancel safety
     ///
@@ -31,25 +32,27 @@ impl<S: Shard> Client<S> {
         self.0.drain(node.into()).await
     }
 
-    /// Commits an application version in all ranges, in a cluster with `raft.manual_version_commit`. No node can then go back to an
-    /// older program, or to release 0.1.2. Repeating it is safe.
+    /// Commits an application version in all ranges, in a cluster with `raft.manual_version_commit`. No node
+    /// can then go back to an older program, or to release 0.1.2. Repeating it is safe.
     ///
     /// # Errors
     ///
-    /// [`Error::Rejected`] names a node that is down but not dead, or runs an older program. [`Error::Indeterminate`] names a range that
-    /// has not answered, has a dead node, or has failed the trial of its migration. Other ranges may have the version then.
+    /// [`Error::Rejected`] names a node that is down but not dead, or runs an older program.
+    /// [`Error::Indeterminate`] names a range that has not answered, has a dead node, or has failed the trial
+    /// of its migration. Other ranges may have the version then.
     #[doc(alias = "finalize upgrade")]
     pub async fn commit_version(&self, version: u32) -> Result<(), Error> {
         self.0.commit_version(version).await
     }
 
-    /// Ends the [dispute](RangeStatus::is_disputed) of a range: keeps this node's replica, and backs up and rebuilds those
-    /// that differ from it. Deploy a deterministic [`Shard`] first. It returns once all reachable replicas have that state.
+    /// Ends the [dispute](RangeStatus::is_disputed) of a range: keeps this node's replica, and backs up and
+    /// rebuilds those that differ from it. Deploy a deterministic [`Shard`] first. It returns once all
+    /// reachable replicas have that state.
     ///
     /// # Errors
     ///
-    /// [`Error::Rejected`] if the node has no voting replica of the range, or another replica cannot write its backup. After
-    /// [`Error::Indeterminate`], repeat the call with the same node to resume it.
+    /// [`Error::Rejected`] if the node has no voting replica of the range, or another replica cannot write
+    /// its backup. After [`Error::Indeterminate`], repeat the call with the same node to resume it.
     ///
     /// # Cancel safety
     ///
@@ -63,17 +66,20 @@ impl<S: Shard> Client<S> {
     ///
     /// # Errors
     ///
-    /// [`Error::Rejected`] with the reason why it is unhealthy, or [`Error::Unavailable`] if it does not answer.
+    /// [`Error::Rejected`] with the reason why it is unhealthy, or [`Error::Unavailable`] if it does not
+    /// answer.
     pub async fn node_health(&self, node: impl Into<NodeId>) -> Result<(), Error> {
         self.0.ask_node(node.into(), Admin::Health, self.0.nodes.peers.timeout).await
     }
 
-    /// Asks a node whether the cluster can do without it, as [`Replicated::reserve_stop`](crate::handle::Replicated::reserve_stop) does.
-    /// After a yes, the others count it as stopped for `time`, which may be zero. A drained node may always stop.
+    /// Asks a node whether the cluster can do without it, as
+    /// [`Replicated::reserve_stop`](crate::handle::Replicated::reserve_stop) does. After a yes, the others
+    /// count it as stopped for `time`, which may be zero. A drained node may always stop.
     ///
     /// # Errors
     ///
-    /// [`Error::Rejected`] with the reason why that is not safe, or [`Error::Unavailable`] if it does not answer.
+    /// [`Error::Rejected`] with the reason why that is not safe, or [`Error::Unavailable`] if it does not
+    /// answer.
     #[doc(alias = "safe to stop")]
     pub async fn reserve_stop(&self, node: impl Into<NodeId>, time: Duration) -> Result<(), Error> {
         self.0.ask_node(node.into(), Admin::ReserveStop(time), self.0.timeout).await
@@ -83,7 +89,8 @@ impl<S: Shard> Client<S> {
 impl Shared {
     pub(crate) fn drain(&self, node: NodeId) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            // A node's own client must know the other nodes, because its node leaves the metadata group before the drain ends.
+            // A node's own client must know the other nodes, because its node leaves the metadata group
+            // before the drain ends.
             self.metadata().await?;
             let answer: Result<(), Rejection> =
                 self.ask(&Request::Drain(node.get())).await.map_err(in_doubt)?;

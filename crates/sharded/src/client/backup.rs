@@ -21,18 +21,20 @@ use crate::types::pace::Pace;
 use crate::types::span::Span;
 use crate::{Error, Shard};
 
-/// A remote client needs [`remote_admin`](crate::Config::remote_admin) for these, and a credential that may administer.
+/// A remote client needs [`remote_admin`](crate::Config::remote_admin) for these, and a credential that may
+/// administer.
 impl<S: Shard> Client<S> {
     /// Writes a backup of all ranges to a new file, while the cluster serves, splits and moves.
     ///
-    /// It has each command that was acknowledged before the call, and each key once. The ranges are copied one after another, so **it is
-    /// no snapshot of one instant:** it can have a later command and lack an earlier one of another range. It holds one range in memory
-    /// at a time. The file gets its name once it is complete and durable. On Unix, only its owner can read it.
+    /// It has each command that was acknowledged before the call, and each key once. The ranges are copied
+    /// one after another, so **it is no snapshot of one instant:** it can have a later command and lack an
+    /// earlier one of another range. It holds one range in memory at a time. The file gets its name once it
+    /// is complete and durable. On Unix, only its owner can read it.
     ///
     /// # Errors
     ///
-    /// [`Error::Backup`] if the file exists or cannot be written. [`Error::Unavailable`] names a range that has not served within the
-    /// [timeout](crate::ClientConfig::timeout).
+    /// [`Error::Backup`] if the file exists or cannot be written. [`Error::Unavailable`] names a range that
+    /// has not served within the [timeout](crate::ClientConfig::timeout).
     ///
     /// # Cancel safety
     ///
@@ -44,14 +46,15 @@ impl<S: Shard> Client<S> {
     /// Restores a backup into a new cluster of any size that has had no command. Start its servers with
     /// [`await_restore`](crate::Config::await_restore), so that none gets in.
     ///
-    /// It verifies the file first. Each range serves once it is restored, and is [migrated](Shard::migrate) if the program is newer. The
-    /// servers are unhealthy until all are.
+    /// It verifies the file first. Each range serves once it is restored, and is [migrated](Shard::migrate)
+    /// if the program is newer. The servers are unhealthy until all are.
     ///
     /// # Errors
     ///
-    /// [`Error::Backup`] for a damaged file. [`Error::Rejected`] for a cluster that has had commands, has finished a restore, or runs an
-    /// older program. After [`Error::Indeterminate`], which is also the error for a state that fails to decode or migrate, repeat the call
-    /// with the same file. It resumes, and overwrites no range that is restored.
+    /// [`Error::Backup`] for a damaged file. [`Error::Rejected`] for a cluster that has had commands, has
+    /// finished a restore, or runs an older program. After [`Error::Indeterminate`], which is also the error
+    /// for a state that fails to decode or migrate, repeat the call with the same file. It resumes, and
+    /// overwrites no range that is restored.
     pub async fn restore_from(&self, path: impl AsRef<Path>) -> Result<(), Error> {
         let path = path.as_ref();
         self.0.restore_from(path).await
@@ -178,7 +181,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Waits until the cluster has split off these keys, as long as it makes progress. `None` if another call has finished the restore.
+    /// Waits until the cluster has split off these keys, as long as it makes progress. `None` if another call
+    /// has finished the restore.
     async fn range_for(&self, keys: &Span, metadata: &mut Metadata) -> Result<Option<PartitionId>, Error> {
         let mut latest = (0, Instant::now());
         while let (Some(catalog), Some(_)) = (&metadata.catalog, metadata.running_restore()) {

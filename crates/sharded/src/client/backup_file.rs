@@ -1,11 +1,13 @@
 //! A backup file, version 1 or 2. Integers are little-endian.
 //!
-//! It has a magic prefix, the version (`u8`) and a random ID (`u64`). A part for each range follows, in key order: the application
-//! version (`u32`), the lengths of the end key and of the contents (`u64` each), those two, and a CRC-32C of all earlier bytes except
-//! checksums. A part starts at the end key of the previous one. The last has no end key.
+//! It has a magic prefix, the version (`u8`) and a random ID (`u64`). A part for each range follows, in key
+//! order: the application version (`u32`), the lengths of the end key and of the contents (`u64` each), those
+//! two, and a CRC-32C of all earlier bytes except checksums. A part starts at the end key of the previous
+//! one. The last has no end key.
 //!
-//! Version 2 has a lineage after the ID: a count (`u8`), and that many Raft instances (`u64` each). The clients of those clusters follow
-//! the one that is restored from the file. A backup without a lineage is written as version 1.
+//! Version 2 has a lineage after the ID: a count (`u8`), and that many Raft instances (`u64` each). The
+//! clients of those clusters follow the one that is restored from the file. A backup without a lineage is
+//! written as version 1.
 
 use std::fs::File;
 use std::io::{self, BufReader, ErrorKind, Read, Write};

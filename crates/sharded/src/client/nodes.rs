@@ -38,8 +38,8 @@ impl Nodes {
         }
     }
 
-    /// Tries each known node once, and then a seed. Each attempt goes to the next node, so one that is cut off cannot keep
-    /// the map stale.
+    /// Tries each known node once, and then a seed. Each attempt goes to the next node, so one that is cut
+    /// off cannot keep the map stale.
     pub(super) async fn call_any<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
         let count = lock(&self.known).len();
         let mut failure = String::new();
@@ -76,7 +76,8 @@ impl Nodes {
         self.instance.load(Ordering::Relaxed)
     }
 
-    /// Records the instance of the cluster that has answered with this lineage. Returns whether that is another one.
+    /// Records the instance of the cluster that has answered with this lineage. Returns whether that is
+    /// another one.
     pub(super) fn learn_instance(&self, lineage: &[u64]) -> bool {
         let instance = lineage.last().copied().unwrap_or(0);
         self.instance.swap(instance, Ordering::Relaxed) != instance
@@ -111,7 +112,8 @@ impl MapSource for Nodes {
     async fn fetch(&self, since: u64) -> Result<Delta, BoxError> {
         let request = Request::Delta(since);
         let mut calls = vec![self.call_any(&request).boxed()];
-        // The router ends a fetch before a silent node has timed out. If all nodes are gone, the seed would never have its turn.
+        // The router ends a fetch before a silent node has timed out. If all nodes are gone, the seed would
+        // never have its turn.
         let unanswered = self.unanswered.fetch_add(1, Ordering::Relaxed);
         if unanswered > 0 && self.peers.seeds.is_some() {
             calls.push(self.call_seed(&request).boxed());

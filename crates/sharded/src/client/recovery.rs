@@ -23,25 +23,27 @@ pub(crate) enum Remedy {
 /// A node, and what it has of a range.
 type Holder = (u64, ReplicaState);
 
-/// A remote client needs [`remote_admin`](crate::Config::remote_admin) for these, and a credential that may administer.
+/// A remote client needs [`remote_admin`](crate::Config::remote_admin) for these, and a credential that may
+/// administer.
 impl<S: Shard> Client<S> {
-    /// Makes a range serve again from its most recent copy, after the permanent loss of its majority. It does nothing to a range that has
-    /// one, so repeating it is safe.
+    /// Makes a range serve again from its most recent copy, after the permanent loss of its majority. It does
+    /// nothing to a range that has one, so repeating it is safe.
     ///
-    /// **Writes that have not reached that copy are lost.** The range's silent nodes count as dead from then on, and lose their replicas
-    /// of it if they return. It gets new replicas as after any death.
+    /// **Writes that have not reached that copy are lost.** The range's silent nodes count as dead from then
+    /// on, and lose their replicas of it if they return. It gets new replicas as after any death.
     ///
     /// # Errors
     ///
-    /// [`Error::Rejected`] if no node that answers has a copy, or if the copies have panicked. [`Error::Unavailable`] if a silent node
-    /// still runs its replica. After [`Error::Indeterminate`] the recovery may go on.
+    /// [`Error::Rejected`] if no node that answers has a copy, or if the copies have panicked.
+    /// [`Error::Unavailable`] if a silent node still runs its replica. After [`Error::Indeterminate`] the
+    /// recovery may go on.
     #[doc(alias("force recover", "unsafe recovery"))]
     pub async fn recover_range(&self, range: PartitionId) -> Result<(), Error> {
         self.0.recover(range, Remedy::Copy).await
     }
 
-    /// Like [`recover_range`](Self::recover_range), but a range without any copy starts empty. First start one of its nodes on a new disk,
-    /// with its old ID.
+    /// Like [`recover_range`](Self::recover_range), but a range without any copy starts empty. First start
+    /// one of its nodes on a new disk, with its old ID.
     ///
     /// # Errors
     ///
@@ -50,14 +52,16 @@ impl<S: Shard> Client<S> {
         self.0.recover(range, Remedy::CopyOrEmpty).await
     }
 
-    /// Takes the command at which a range's replicas have panicked out of its log, and recovers the range from one of them. All other
-    /// commands stay. [`ReplicaFailed`](crate::Event::ReplicaFailed) names the entry.
+    /// Takes the command at which a range's replicas have panicked out of its log, and recovers the range
+    /// from one of them. All other commands stay. [`ReplicaFailed`](crate::Event::ReplicaFailed) names the
+    /// entry.
     ///
     /// # Errors
     ///
-    /// [`Error::Rejected`] if the range serves, if `index` is not the furthest entry at which a replica has stopped, or if one of its nodes
-    /// is down but not dead. Also if a replica has applied the command, which may have been acknowledged. One that has yet to apply it is
-    /// tried first, and the range keeps the command if that succeeds. Otherwise as for [`recover_range`](Self::recover_range).
+    /// [`Error::Rejected`] if the range serves, if `index` is not the furthest entry at which a replica has
+    /// stopped, or if one of its nodes is down but not dead. Also if a replica has applied the command, which
+    /// may have been acknowledged. One that has yet to apply it is tried first, and the range keeps the
+    /// command if that succeeds. Otherwise as for [`recover_range`](Self::recover_range).
     #[doc(alias("poison pill", "crash loop"))]
     pub async fn skip_command(&self, range: PartitionId, index: u64) -> Result<(), Error> {
         self.0.recover(range, Remedy::Skip(index)).await
@@ -102,8 +106,8 @@ impl Shared {
         })
     }
 
-    /// Also covers the other range of a running split or merge, without which the range cannot serve. Returns `None` for a range with a
-    /// majority.
+    /// Also covers the other range of a running split or merge, without which the range cannot serve. Returns
+    /// `None` for a range with a majority.
     pub(crate) async fn begin_recovery(
         &self,
         metadata: &Metadata,
@@ -182,7 +186,8 @@ impl Shared {
         }
     }
 
-    /// Nodes that do not reach the coordinator may still serve the range, or have acknowledged the command that is to be skipped.
+    /// Nodes that do not reach the coordinator may still serve the range, or have acknowledged the command
+    /// that is to be skipped.
     async fn check_silent_nodes(
         &self,
         metadata: &Metadata,
@@ -226,7 +231,8 @@ impl Shared {
         is_stuck: bool,
     ) -> Result<bool, Error> {
         let size = group.replicas.len();
-        // A lone replica that does not lead has the voters of a former group. A stuck change of members may need more votes too.
+        // A lone replica that does not lead has the voters of a former group. A stuck change of members may
+        // need more votes too.
         let has_other_voters = size == 1 || (is_stuck && size > metadata.replicas);
         if 2 * states.iter().filter(|(_, it)| it.votes).count() > size && !has_other_voters {
             return Ok(true);
@@ -270,7 +276,8 @@ fn latest_copies(metadata: &Metadata, range: PartitionId, states: &[Holder]) -> 
     copies.filter(|copy| Some(group(copy)) == latest).cloned().collect()
 }
 
-/// The latest copy that may run. A command is skipped only after each copy that has it has panicked, since it may have been acknowledged.
+/// The latest copy that may run. A command is skipped only after each copy that has it has panicked, since it
+/// may have been acknowledged.
 fn choose_copy(range: PartitionId, copies: &[Holder], skip: Option<u64>) -> Result<Source, String> {
     if let Some((index, (node, _))) = skip.zip(copies.iter().find(|(_, it)| Some(it.applied) >= skip)) {
         return Err(format!("node {node} has applied entry {index}; recover the range instead"));

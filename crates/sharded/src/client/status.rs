@@ -10,7 +10,8 @@ use crate::state::metadata::{Health, Metadata, State};
 #[derive(Clone, PartialEq, Debug, Default)]
 #[non_exhaustive]
 pub struct Status {
-    /// Each node that has ever joined, in order of ID. A `quorate::Cluster` leaves out a node that it has removed for its silence.
+    /// Each node that has ever joined, in order of ID. A `quorate::Cluster` leaves out a node that it has
+    /// removed for its silence.
     pub nodes: Vec<NodeStatus>,
     /// The ranges in key order. There are none until [`replicas`](crate::Config::replicas) nodes have joined.
     pub ranges: Vec<RangeStatus>,
@@ -22,11 +23,11 @@ pub struct Status {
     pub steps: Vec<Step>,
     /// Whether it has ended, and no step is stuck.
     pub is_idle: bool,
-    /// How many more nodes can fail before some range could lose its majority. A silent node counts until it is
-    /// [down](NodeState::Down).
+    /// How many more nodes can fail before some range could lose its majority. A silent node counts until it
+    /// is [down](NodeState::Down).
     pub fault_tolerance: usize,
-    /// Whether the server knows no leader of the metadata group. The other fields are then as it last saw them, so a node
-    /// that is `Up` may be dead. [`Client::status`](crate::Client::status) fails instead, and
+    /// Whether the server knows no leader of the metadata group. The other fields are then as it last saw
+    /// them, so a node that is `Up` may be dead. [`Client::status`](crate::Client::status) fails instead, and
     /// [`Client::last_known_status`](crate::Client::last_known_status) sets it.
     pub is_stale: bool,
 }
@@ -53,12 +54,14 @@ pub struct NodeStatus {
 pub enum NodeState {
     /// It gets its share of the replicas.
     Up,
-    /// It has an older [application version](crate::Shard::APPLICATION_VERSION) than some range, so it gets no new replicas.
+    /// It has an older [application version](crate::Shard::APPLICATION_VERSION) than some range, so it gets
+    /// no new replicas.
     Outdated,
     /// It has been silent for [`down_after`](crate::Config::down_after), and keeps its replicas.
     Down,
-    /// It has been silent for [`dead_after`](crate::Config::dead_after), or is silent while it is drained. Its replicas
-    /// are replaced. It may still return. In a `quorate::Cluster` with a spare, a node is dead after about 10 s.
+    /// It has been silent for [`dead_after`](crate::Config::dead_after), or is silent while it is drained.
+    /// Its replicas are replaced. It may still return. In a `quorate::Cluster` with a spare, a node is dead
+    /// after about 10 s.
     Dead,
     /// Its replicas are moving away.
     Draining,
@@ -72,7 +75,8 @@ pub enum NodeState {
 pub struct RangeStatus {
     /// Its ID, keys and nodes.
     pub partition: Partition,
-    /// Whether a majority of its replicas answers and has its votes. Otherwise it neither serves nor can be repaired.
+    /// Whether a majority of its replicas answers and has its votes. Otherwise it neither serves nor can be
+    /// repaired.
     pub has_majority: bool,
     /// Whether one of its steps has failed and is set aside. The step is retried.
     pub is_stuck: bool,
@@ -80,8 +84,9 @@ pub struct RangeStatus {
     pub leader: Option<NodeId>,
     /// Its [size](crate::Shard::bytes), as its leader last measured it.
     pub bytes: Option<u64>,
-    /// Whether its replicas differ and no majority has the same state, as its leader last reported. The range still serves.
-    /// Only [`Client::status`](crate::Client::status) asks. [`Client::keep_replica`](crate::Client::keep_replica) ends the dispute.
+    /// Whether its replicas differ and no majority has the same state, as its leader last reported. The range
+    /// still serves. Only [`Client::status`](crate::Client::status) asks.
+    /// [`Client::keep_replica`](crate::Client::keep_replica) ends the dispute.
     pub is_disputed: bool,
 }
 
@@ -103,8 +108,8 @@ pub enum Event {
         /// The hot or large key, or the latest of keys that ascend.
         key: Vec<u8>,
     },
-    /// A range that this server leads cannot split or merge, because the [`Shard`](crate::Shard) would lose a key or has panicked. The
-    /// range goes on serving. The event repeats while a split is due.
+    /// A range that this server leads cannot split or merge, because the [`Shard`](crate::Shard) would lose a
+    /// key or has panicked. The range goes on serving. The event repeats while a split is due.
     #[non_exhaustive]
     SplitRefused {
         /// The range.
@@ -112,7 +117,8 @@ pub enum Event {
         /// The method, and what it did.
         cause: String,
     },
-    /// A replica on this server has stopped because the [`Shard`](crate::Shard) panicked. It starts again with the server.
+    /// A replica on this server has stopped because the [`Shard`](crate::Shard) panicked. It starts again
+    /// with the server.
     #[non_exhaustive]
     ReplicaFailed {
         /// The replica's range.
@@ -120,8 +126,8 @@ pub enum Event {
         /// The panic's message, and the log entry.
         cause: String,
     },
-    /// A Raft node on this server has found or repaired damage, has diverged or is disputed, has dropped stored fields, or has failed a snapshot or the
-    /// trial of a migration.
+    /// A Raft node on this server has found or repaired damage, has diverged or is disputed, has dropped
+    /// stored fields, or has failed a snapshot or the trial of a migration.
     #[non_exhaustive]
     Raft {
         /// The replica's range, or `None` for the metadata.

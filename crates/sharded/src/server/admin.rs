@@ -71,11 +71,13 @@ impl Shared {
         Group::prepare(self, range).await?.call(Action::CommitVersion(version)).await
     }
 
-    /// The first range closes before the metadata records the restore, because only its log can rule out a command.
+    /// The first range closes before the metadata records the restore, because only its log can rule out a
+    /// command.
     async fn record_restore(&self, restore: Restore) -> Result<Acted, BoxError> {
         let outline =
             |it: &Metadata| Some((it.restore.is_some(), it.map()?.len(), it.map()?.lookup(b"").id()));
-        // A cluster that is still forming has not committed its version either, which is no reason for a final refusal.
+        // A cluster that is still forming has not committed its version either, which is no reason for a
+        // final refusal.
         let outline =
             self.metadata.read(move |it| outline(it)).await?.ok_or("the cluster has not formed yet")?;
         if let Err(refusal) = self.check_upgraded().await? {

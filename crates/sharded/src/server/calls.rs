@@ -121,8 +121,8 @@ impl Shared {
 
 /// The log gets the command as this program encodes it, so a field that its type lacks would be lost.
 ///
-/// While a node runs a higher version, the client may have that version too. This program then reads the command as it would read that
-/// node's.
+/// While a node runs a higher version, the client may have that version too. This program then reads the
+/// command as it would read that node's.
 async fn decode_command<S: Shard>(server: &Shared, body: &[u8]) -> Result<S::Command, Served> {
     let refusal = |cause: String| misfit("command", &cause);
     let decode = |dropped: &mut Dropped| SelfDescribing::new().decode_noting(body, dropped).map_err(cause);

@@ -1,5 +1,5 @@
-//! Decides on repairs, moves, splits and merges. It runs on the leader of the metadata group, and a successor needs none of
-//! its state.
+//! Decides on repairs, moves, splits and merges. It runs on the leader of the metadata group, and a successor
+//! needs none of its state.
 //!
 //! A deposed leader may run on for a while. That is safe, because each step is fenced.
 
@@ -76,7 +76,8 @@ async fn repeat<F: Future<Output = Result<(), BoxError>>>(
     }
 }
 
-/// A drained node that answers leaves the metadata group by itself, so that the autopilot does not add it again.
+/// A drained node that answers leaves the metadata group by itself, so that the autopilot does not add it
+/// again.
 async fn remove_drained_nodes(server: &Shared) -> Result<(), BoxError> {
     let view = server.view();
     for (&node, _) in

@@ -139,7 +139,8 @@ impl Shared {
         }?)
     }
 
-    /// Whether the caller is this node or a member of the metadata group. The view lacks such a node until it has registered.
+    /// Whether the caller is this node or a member of the metadata group. The view lacks such a node until it
+    /// has registered.
     async fn is_starting_node(&self, from: Option<NodeId>) -> bool {
         let Some(from) = from else { return false };
         from.get() == self.id

@@ -21,7 +21,8 @@ use crate::state::metadata::{Metadata, State};
 use crate::types::blocking::{blocking, lock};
 use crate::{Error, Shard};
 
-/// For `quorate` only. The calls of a [`Server`] with [`Config::managed`](crate::Config::managed). It does not keep the server running.
+/// For `quorate` only. The calls of a [`Server`] with [`Config::managed`](crate::Config::managed). It does
+/// not keep the server running.
 #[derive(Clone, Debug)]
 pub struct ManagedServer(Weak<Shared>);
 
@@ -53,7 +54,8 @@ impl ManagedServer {
         Box::pin(async { self.server()?.overview().await })
     }
 
-    /// The nodes whose `size` differs from this node's, each with its value. A node with a fixed number of replicas records none.
+    /// The nodes whose `size` differs from this node's, each with its value. A node with a fixed number of
+    /// replicas records none.
     pub fn other_sizes(&self) -> Vec<(NodeId, usize)> {
         let Some(server) = self.0.upgrade() else { return Vec::new() };
         let view = server.view();
@@ -62,7 +64,8 @@ impl ManagedServer {
         sizes.filter(|(_, size)| *size != server.config.size()).collect()
     }
 
-    /// Whether the other nodes could serve without this node, at the latest after a [hand-over](Self::hand_over).
+    /// Whether the other nodes could serve without this node, at the latest after a
+    /// [hand-over](Self::hand_over).
     pub fn can_outlast_stop(&self) -> BoxFuture<'_, bool> {
         Box::pin(async {
             let Ok(server) = self.server() else { return false };
@@ -76,8 +79,9 @@ impl ManagedServer {
         })
     }
 
-    /// Gives away each replica and vote that its group cannot do without, if there are more nodes than `size`. It returns
-    /// before the replicas have moved. The node gets its share back after a restart, or when the calls end.
+    /// Gives away each replica and vote that its group cannot do without, if there are more nodes than
+    /// `size`. It returns before the replicas have moved. The node gets its share back after a restart, or
+    /// when the calls end.
     pub fn hand_over(&self) -> BoxFuture<'_, Result<(), BoxError>> {
         Box::pin(async {
             let server = self.server()?;
@@ -93,7 +97,8 @@ impl ManagedServer {
         })
     }
 
-    /// Turns further calls of other processes away as not done, and waits until the accepted calls are answered.
+    /// Turns further calls of other processes away as not done, and waits until the accepted calls are
+    /// answered.
     pub fn drain_calls(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             let Ok(server) = self.server() else { return };
@@ -124,7 +129,8 @@ impl ManagedServer {
         })
     }
 
-    /// Restores a backup, or resumes that. It repeats each failure, which the server's health names meanwhile.
+    /// Restores a backup, or resumes that. It repeats each failure, which the server's health names
+    /// meanwhile.
     ///
     /// It fails only if the server stops, or if the cluster has been restored from another backup.
     pub fn restore(&self, path: PathBuf) -> BoxFuture<'_, Result<(), BoxError>> {
@@ -149,7 +155,8 @@ impl ManagedServer {
         })
     }
 
-    /// Fails if Raft has found the state of one of this node's replicas to be corrupt, or to differ from the other replicas.
+    /// Fails if Raft has found the state of one of this node's replicas to be corrupt, or to differ from the
+    /// other replicas.
     pub fn check_replicas(&self) -> Result<(), BoxError> {
         let server = self.server()?;
         let replicas = lock(&server.replicas);
@@ -230,7 +237,8 @@ async fn backup_id(path: &Path) -> Result<u64, Error> {
     Ok(reader.map_err(|error| file_error(path, error))?.id)
 }
 
-/// How long a node gives its replicas away after a call of `hand_over`. It outlasts the stop check between two calls.
+/// How long a node gives its replicas away after a call of `hand_over`. It outlasts the stop check between
+/// two calls.
 const LEAVING_TIME: Duration = Duration::from_secs(60);
 /// Each attempt reads the whole file.
 const RESTORE_PAUSE: Duration = Duration::from_secs(2);

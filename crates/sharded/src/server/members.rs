@@ -85,8 +85,8 @@ impl Shared {
         Some((id, epoch?))
     }
 
-    /// The version is read first, and each step commits a change before the metadata moves on. So a change that was derived
-    /// from an outdated step fails its version check.
+    /// The version is read first, and each step commits a change before the metadata moves on. So a change
+    /// that was derived from an outdated step fails its version check.
     pub(super) async fn reconfigure(&self, node: &RangeNode, group: u64) -> Result<Acted, BoxError> {
         let members = node.members().await?;
         let version = members.version;
@@ -114,8 +114,8 @@ impl Shared {
         }
     }
 
-    /// Adds a new replica as a learner, and returns whether that has applied the log up to the members' `version`. A voter whose program
-    /// panics at an entry would cost the range its majority.
+    /// Adds a new replica as a learner, and returns whether that has applied the log up to the members'
+    /// `version`. A voter whose program panics at an entry would cost the range its majority.
     async fn may_vote(
         &self,
         node: &RangeNode,
@@ -140,13 +140,15 @@ impl Shared {
         }
     }
 
-    /// Waits until a new replica has panicked, or runs and as a learner has a leader. Release 0.1.2 does not tell.
+    /// Waits until a new replica has panicked, or runs and as a learner has a leader. Release 0.1.2 does not
+    /// tell.
     async fn await_newcomer(&self, group: u64, newcomer: &Newcomer) -> Option<ReplicaState> {
         loop {
             match self.peers.call::<ReplicaState>(newcomer.node, &Request::Replica(group)).await {
                 Err(error) if error.is_unreadable => return None,
                 Ok(state) if state.has_panicked && state.id.is_none() => return Some(state),
-                // A node that is behind the metadata may still run an earlier replica, which would get the vote and then be deleted.
+                // A node that is behind the metadata may still run an earlier replica, which would get the
+                // vote and then be deleted.
                 Ok(state)
                     if state.id == Some(newcomer.replica)
                         && (!newcomer.is_learner || state.leader.is_some()) =>
@@ -193,7 +195,8 @@ fn required_change(metadata: &Metadata, group: u64, members: &Members) -> Option
         Some(Step::RemoveReplica { node, .. }) if members.voters().eq([*node]) => {
             remove(missing(metadata, group, members).filter(|it| it != node).fold(Change::new(), add), *node)
         }
-        // Beside a dead voter, a fourth one would be needed for the majority. So the successor stays a learner until the removal.
+        // Beside a dead voter, a fourth one would be needed for the majority. So the successor stays a
+        // learner until the removal.
         Some(Step::AddReplica { node, .. })
             if is_learner(members, *node)
                 && running_move(metadata, id).is_some_and(|(from, _)| is_dead(from)) =>
@@ -216,8 +219,8 @@ fn required_change(metadata: &Metadata, group: u64, members: &Members) -> Option
     Some(kept.fold(change, add))
 }
 
-/// The dead nodes of a range that is to receive keys, if the others are a majority. They would keep it from committing the application
-/// version of those keys, and cannot be replaced before the step ends.
+/// The dead nodes of a range that is to receive keys, if the others are a majority. They would keep it from
+/// committing the application version of those keys, and cannot be replaced before the step ends.
 fn blocking_voters(metadata: &Metadata, id: PartitionId, group: &Group) -> Vec<NodeId> {
     let receives = metadata.steps().any(|step| {
         matches!(step, Step::Merge { merged: target, .. } | Step::Split { right: target, .. } if target.id() == id)

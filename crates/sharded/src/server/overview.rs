@@ -27,7 +27,8 @@ impl Shared {
             ..ReplicaReport::default()
         };
 
-        // After a restart, the view is empty until the metadata has a leader. That must not look like a lost disk.
+        // After a restart, the view is empty until the metadata has a leader. That must not look like a lost
+        // disk.
         if view.nodes.is_empty() {
             report.members.clone_from(&metadata.members);
             report.copies = metadata.copies;
@@ -72,7 +73,8 @@ impl Shared {
         Ok(report)
     }
 
-    /// Only a range's leader measures it, so each node adds the sizes of the ranges that it leads to their members.
+    /// Only a range's leader measures it, so each node adds the sizes of the ranges that it leads to their
+    /// members.
     fn members_with_sizes(&self, view: &Metadata, metadata: &ReplicaReport) -> Vec<MemberReport> {
         let sizes = BTreeMap::from_iter(lock(&self.reports).led.iter().map(|led| (led.partition, led.bytes)));
         let mut led_bytes = BTreeMap::<u64, u64>::new();

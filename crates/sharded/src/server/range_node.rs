@@ -1,6 +1,7 @@
 //! A range's Raft node, with the user's [`Shard`] type erased.
 //!
-//! Code that names that type is compiled again in the user's crate. So the rest of the server sees only these traits.
+//! Code that names that type is compiled again in the user's crate. So the rest of the server sees only these
+//! traits.
 
 use std::any::Any;
 use std::sync::Arc;

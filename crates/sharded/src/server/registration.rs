@@ -17,8 +17,8 @@ impl Shared {
         metadata.nodes.get(&self.id).is_some_and(|member| member.boot == self.boot())
     }
 
-    /// Records this process in the metadata, and again if a delayed command overwrites it. It leaves the metadata group once
-    /// it is drained.
+    /// Records this process in the metadata, and again if a delayed command overwrites it. It leaves the
+    /// metadata group once it is drained.
     pub(super) async fn stay_registered(&self) -> Result<Infallible, BoxError> {
         let mut view = self.view.subscribe();
         loop {

@@ -96,8 +96,8 @@ pub(super) fn without_majority(view: &Metadata, range: &Partition) -> String {
     )
 }
 
-/// A range whose majority is dead or without votes cannot be repaired. Nor does `node` help one that it has already, unless a move
-/// is half done.
+/// A range whose majority is dead or without votes cannot be repaired. Nor does `node` help one that it has
+/// already, unless a move is half done.
 fn may_repair(view: &Metadata, range: &Partition, node: u64) -> bool {
     let group = &view.groups[&range.id()];
     let nodes = &group.replicas;

@@ -37,7 +37,8 @@ pub(super) struct Replica {
     holds_version: bool,
     /// Whether it has been ready, which follows the trial, or needs none.
     pub(super) has_tried_migration: bool,
-    /// Whether it has been ready since it began to load its range's data. A later election or delay concerns the range, and not this node.
+    /// Whether it has been ready since it began to load its range's data. A later election or delay concerns
+    /// the range, and not this node.
     pub(super) has_loaded: bool,
 }
 
@@ -52,7 +53,8 @@ impl Replica {
 /// A replica that does not run.
 pub(super) struct Idle {
     pub(super) range: PartitionId,
-    /// The panic of its [`Shard`](crate::Shard), after which it is not started again. Otherwise it waits for its parent to split.
+    /// The panic of its [`Shard`](crate::Shard), after which it is not started again. Otherwise it waits for
+    /// its parent to split.
     pub(super) panic: Option<String>,
     state: ReplicaState,
 }
@@ -148,7 +150,8 @@ impl<'a> Keeper<'a> {
         !due.is_empty()
     }
 
-    /// Waits until a replica stops, and returns its panic if it had one. Fails if the server cannot go on. It is cancel safe.
+    /// Waits until a replica stops, and returns its panic if it had one. Fails if the server cannot go on. It
+    /// is cancel safe.
     pub(super) async fn next_panic(&mut self) -> Result<Option<(PartitionId, String)>, BoxError> {
         let Some(stop) = self.stops.join_next().await else { return std::future::pending().await };
         match stop? {
@@ -248,7 +251,8 @@ impl<'a> Keeper<'a> {
         config.manual_version_commit |= holds_version;
         let new = NewRange {
             launch: self.launcher.prepare(config, id),
-            // The first range starts with all keys. Each later one gets its keys from its first snapshot or its log.
+            // The first range starts with all keys. Each later one gets its keys from its first snapshot or
+            // its log.
             keys: is_first(range).then(Span::default),
             version,
             observer: RangeObserver::new(server, range),

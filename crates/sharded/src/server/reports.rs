@@ -98,7 +98,8 @@ pub(super) async fn measure(server: &Shared) -> Result<Infallible, BoxError> {
 }
 
 impl Shared {
-    /// The voters of each group that has confirmed this node as its leader, although the map shows no majority.
+    /// The voters of each group that has confirmed this node as its leader, although the map shows no
+    /// majority.
     async fn unlisted_majorities(&self, view: &Metadata) -> BTreeMap<u64, BTreeSet<u64>> {
         let ask = async |(range, _)| {
             view.map()?.get(range).filter(|partition| view.needs_reported_voters(partition))?;

@@ -1,7 +1,8 @@
 //! Whether each of this node's Raft groups could do without it.
 //!
-//! The groups' own reservations keep two nodes from both winning. They cannot be undone, so two nodes could each get some and
-//! block each other. Nodes therefore take turns, and reserve only after all groups have said yes.
+//! The groups' own reservations keep two nodes from both winning. They cannot be undone, so two nodes could
+//! each get some and block each other. Nodes therefore take turns, and reserve only after all groups have
+//! said yes.
 
 use std::time::Duration;
 
@@ -15,8 +16,9 @@ use crate::Shard;
 use crate::protocol::Request;
 use crate::types::blocking::lock;
 
-/// A server may stop if the metadata group and each of its ranges keep a working majority. A check asks 256 ranges at a time,
-/// and ends at the first refusal or after ten times [`call_timeout`](crate::Config::call_timeout).
+/// A server may stop if the metadata group and each of its ranges keep a working majority. A check asks 256
+/// ranges at a time, and ends at the first refusal or after ten times
+/// [`call_timeout`](crate::Config::call_timeout).
 ///
 /// A server with a reservation starts no new replica. If a peer fails during the call, some replicas can stay
 /// reserved in spite of the error.

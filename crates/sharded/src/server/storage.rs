@@ -71,8 +71,8 @@ where
     }
 }
 
-/// Gives each replica its own store ID. Raft binds votes to that ID, so a replica that was deleted and added again on
-/// the same disk cannot vote in the place of the old one.
+/// Gives each replica its own store ID. Raft binds votes to that ID, so a replica that was deleted and added
+/// again on the same disk cannot vote in the place of the old one.
 pub(super) struct ReplicaStorage {
     storage: Box<dyn Storage>,
     replica: u64,

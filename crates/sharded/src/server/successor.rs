@@ -1,7 +1,8 @@
 //! Lets the clients of a cluster follow the one that was restored from its backup.
 //!
-//! Raft does that for a group that it has restored itself. A restored service has a new metadata group instead, and records the
-//! instances that it succeeds. So this module answers the envelope of `Servers::call_pinned` for those, as Raft would.
+//! Raft does that for a group that it has restored itself. A restored service has a new metadata group
+//! instead, and records the instances that it succeeds. So this module answers the envelope of
+//! `Servers::call_pinned` for those, as Raft would.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -18,7 +19,8 @@ pub(super) enum Lineage {
 }
 
 impl Shared {
-    /// The instances of the metadata groups from which this service was restored, and last its own. Only a managed server tells.
+    /// The instances of the metadata groups from which this service was restored, and last its own. Only a
+    /// managed server tells.
     pub(super) fn lineage(&self, view: &Metadata) -> Vec<u64> {
         let Some(own) = self.config.managed.and_then(|_| self.instance()) else { return Vec::new() };
         let all = predecessors(view);
@@ -40,7 +42,8 @@ impl Shared {
         if let Some(known) = self.instance.get() {
             return Some(*known);
         }
-        // The text of a token is its format, the instance and the index. The instance is 0 until an entry is applied.
+        // The text of a token is its format, the instance and the index. The instance is 0 until an entry is
+        // applied.
         let token = self.metadata.read_token().to_string();
         let instance = u64::from_str_radix(token.split('-').nth(1)?, 16).ok()?;
         (instance != 0).then(|| *self.instance.get_or_init(|| instance))
@@ -110,7 +113,8 @@ mod tests {
         let check = |instances, follows| check(request(instances, follows), Some(&[1, 2]), 3);
         assert!(matches!(check([1, 0, 0], false), Lineage::Reply(reply) if reply[..2] == [SUCCESSOR, 3]));
         assert_eq!(check([1, 0, 0], true), Lineage::Request(request([0, 0, 0], true)));
-        // An unrelated cluster's client, one that has followed, and one that has left this cluster for a later one.
+        // An unrelated cluster's client, one that has followed, and one that has left this cluster for a
+        // later one.
         for instances in [[9, 0, 0], [3, 2, 2], [4, 2, 3]] {
             assert_eq!(check(instances, true), Lineage::Request(request(instances, true)));
         }

@@ -1,6 +1,7 @@
 //! Tries the user's `split` and `merge` on a copy of a range's state, before they can lose a key.
 //!
-//! A check in the range's log would be too late: earlier releases accepted each split, and replicas must replay it as they did.
+//! A check in the range's log would be too late: earlier releases accepted each split, and replicas must
+//! replay it as they did.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +11,11 @@ use crate::types::shard::catch_panic;
 
 type Keys = BTreeSet<Vec<u8>>;
 
-/// Fails with the reason if the encoded state must not split at `at`, or by default at its middle key. Returns whether it had a key
-/// to try.
+/// Fails with the reason if the encoded state must not split at `at`, or by default at its middle key.
+/// Returns whether it had a key to try.
 ///
-/// The methods may purge dead entries, which looks like a loss. So keys are compared in a second round, when those are gone. That
-/// round splits at a key that exists, where `>` for `>=` shows.
+/// The methods may purge dead entries, which looks like a loss. So keys are compared in a second round, when
+/// those are gone. That round splits at a key that exists, where `>` for `>=` shows.
 pub(super) fn try_split<S: Shard>(state: &[u8], at: Option<&[u8]>) -> Result<bool, String> {
     let mut state: S =
         decode(state).map_err(|error| format!("the state does not decode from its own encoding: {error}"))?;

@@ -1,8 +1,9 @@
 //! Decides which state of the metadata this node acts on.
 //!
-//! A restarted node replays its log from an old state. Acting on that would delete replicas that it still has, and revive those that it
-//! deleted. After one linearizable read, it only moves forward from what it has acted on. Until then it only starts the replicas that it
-//! has stored, which is safe in any state, because a replica's ID never passes to another range.
+//! A restarted node replays its log from an old state. Acting on that would delete replicas that it still
+//! has, and revive those that it deleted. After one linearizable read, it only moves forward from what it has
+//! acted on. Until then it only starts the replicas that it has stored, which is safe in any state, because a
+//! replica's ID never passes to another range.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use crate::state::metadata::Metadata;
 use crate::types::blocking::lock;
 use crate::{Event, NodeState, Status};
 
-/// Keeps the replicas in line with the metadata. It fails if one of them does, except by a panic of the user's.
+/// Keeps the replicas in line with the metadata. It fails if one of them does, except by a panic of the
+/// user's.
 pub(super) async fn follow_metadata(server: &Shared, launcher: Launcher) -> Result<Infallible, BoxError> {
     let mut keeper = Keeper::new(server, launcher);
     loop {
@@ -95,7 +97,8 @@ async fn do_without_majority(server: &Shared, keeper: &mut Keeper<'_>) -> Result
     Ok(())
 }
 
-/// Takes a snapshot after each change of the groups, because that is all that a node knows if it restarts without a majority.
+/// Takes a snapshot after each change of the groups, because that is all that a node knows if it restarts
+/// without a majority.
 pub(super) async fn store_metadata(server: &Shared) -> Result<Infallible, BoxError> {
     let outline = |it: &Metadata| {
         let unready = it.groups.values().filter(|group| group.bootstrapper.is_some()).count();

@@ -44,7 +44,8 @@ pub(crate) struct Restore {
     /// The keys at which the backup's ranges start. The cluster splits there, and nowhere else.
     pub(crate) starts: BTreeSet<Bytes>,
     pub(crate) is_finished: bool,
-    /// The Raft instances of the metadata groups whose clients may follow this cluster. Release 0.1.4 drops it.
+    /// The Raft instances of the metadata groups whose clients may follow this cluster. Release 0.1.4 drops
+    /// it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) lineage: Vec<u64>,
 }
@@ -63,13 +64,15 @@ pub(crate) struct Member {
     pub(crate) without_vote: BTreeSet<u64>,
     /// Whether it takes no replica after its last one is gone. A drain in release 0.1.1 did not ensure that.
     pub(crate) is_closing: bool,
-    /// How long the coordinators have found it silent. Release 0.1.2 drops this and the later fields, so `apply` must not read them.
+    /// How long the coordinators have found it silent. Release 0.1.2 drops this and the later fields, so
+    /// `apply` must not read them.
     #[serde(default)]
     pub(crate) silence: Duration,
     /// Whether it has joined a running cluster, and waits for repairs before it is healthy.
     #[serde(default)]
     pub(crate) is_new: bool,
-    /// The voters of each group that it leads, although the listed nodes have no majority. The map can list a node that never got a vote.
+    /// The voters of each group that it leads, although the listed nodes have no majority. The map can list a
+    /// node that never got a vote.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) voters: BTreeMap<u64, BTreeSet<u64>>,
     /// The `size` of its `Cluster`, if the number of replicas may follow that.
@@ -78,7 +81,8 @@ pub(crate) struct Member {
     /// Whether it gives its replicas away before a planned stop. Unlike a drain, that ends with the process.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_leaving: bool,
-    /// Whether it was removed for its silence. It may return, and its record then shows that its replicas were this cluster's.
+    /// Whether it was removed for its silence. It may return, and its record then shows that its replicas
+    /// were this cluster's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_forgotten: bool,
 }
@@ -368,8 +372,8 @@ impl Metadata {
             && self.replicas_on(node) == 0
     }
 
-    /// The nodes that must vote before a new group is ready. Those that count as dead are left out, if the others are a
-    /// majority.
+    /// The nodes that must vote before a new group is ready. Those that count as dead are left out, if the
+    /// others are a majority.
     pub(crate) fn initial_voters(&self, nodes: impl Iterator<Item = u64> + Clone) -> Vec<u64> {
         majority(nodes.clone(), |node| self.stays(node) || self.answers(node))
             .unwrap_or_else(|| nodes.collect())
@@ -461,7 +465,8 @@ impl Metadata {
             let voters = staying.unwrap_or_else(|| self.initial_voters(nodes.iter().copied()));
             let able =
                 Vec::from_iter(voters.iter().map(|&node| Process { node, boot: self.nodes[&node].boot }));
-            // A group whose bootstrapper has restarted or is leaving holds no keys yet, so a new one can replace it.
+            // A group whose bootstrapper has restarted or is leaving holds no keys yet, so a new one can
+            // replace it.
             let kept = previous
                 .remove(&partition)
                 .filter(|old| old.bootstrapper.is_none_or(|it| able.contains(&it)));
@@ -474,7 +479,8 @@ impl Metadata {
                 self.in_place.insert(group.id);
             }
             group.replicas.retain(|node, _| nodes.contains(node));
-            // A recovery that starts a group anew has just taken its nodes' replicas, so a draining one looks drained.
+            // A recovery that starts a group anew has just taken its nodes' replicas, so a draining one looks
+            // drained.
             let is_anew = matches!(self.recoveries.source(partition), Some(Source::Salvage | Source::Empty));
             for &node in nodes.iter().filter(|node| is_anew || !closed.contains(node)) {
                 group.replicas.entry(node).or_insert_with(|| self.next_id());
@@ -509,7 +515,8 @@ impl Metadata {
     }
 }
 
-/// Once the group has this version, no node runs release 0.1.2. Ranges then split in place, and can be restored and recovered.
+/// Once the group has this version, no node runs release 0.1.2. Ranges then split in place, and can be
+/// restored and recovered.
 pub(crate) const RECOVERY_VERSION: u32 = 1;
 /// Once the group has this version, no node runs release 0.1.4. The number of replicas can then change.
 pub(crate) const RESIZE_VERSION: u32 = 2;

@@ -59,7 +59,8 @@ pub(crate) enum Handover {
     Discard,
 }
 
-/// A part of a frozen state. Replicas may encode one state differently, so pages fit together only if their digests match.
+/// A part of a frozen state. Replicas may encode one state differently, so pages fit together only if their
+/// digests match.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Page {
     pub(crate) digest: u64,

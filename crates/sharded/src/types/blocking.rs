@@ -3,7 +3,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::task::spawn_blocking;
 
-/// Runs `work` on Tokio's blocking pool. With `is_inline`, and in a simulation, it runs on the caller's thread.
+/// Runs `work` on Tokio's blocking pool. With `is_inline`, and in a simulation, it runs on the caller's
+/// thread.
 pub(crate) async fn blocking<T: Send + 'static>(
     is_inline: bool,
     work: impl FnOnce() -> T + Send + 'static,

@@ -32,28 +32,29 @@ use crate::types::shard::catch_panic;
 #[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(deny_unknown_fields))]
 #[non_exhaustive]
 pub struct Config {
-    /// The node's ID and seed, and the timing of all its Raft groups. The seed's zone spreads the replicas. Without an
-    /// autopilot of its own, the seed gets one that keeps five voters in the metadata group. `raft.group` is not used, and
-    /// idle ranges sleep also without `raft.sleep_after`.
+    /// The node's ID and seed, and the timing of all its Raft groups. The seed's zone spreads the replicas.
+    /// Without an autopilot of its own, the seed gets one that keeps five voters in the metadata group.
+    /// `raft.group` is not used, and idle ranges sleep also without `raft.sleep_after`.
     pub raft: quorate_raft::Config,
-    /// The number of replicas of each range, 1 to 15. The cluster serves once it has this many nodes, and the number cannot
-    /// change. Default 3. In a `quorate::Cluster`, it follows `size` unless you set it.
+    /// The number of replicas of each range, 1 to 15. The cluster serves once it has this many nodes, and the
+    /// number cannot change. Default 3. In a `quorate::Cluster`, it follows `size` unless you set it.
     #[cfg_attr(feature = "serde", serde(default = "replicas"))]
     pub replicas: usize,
-    /// How long a node may be silent before it counts as down and gets no more replicas. At least `interval`. Default 5 s.
+    /// How long a node may be silent before it counts as down and gets no more replicas. At least `interval`.
+    /// Default 5 s.
     #[cfg_attr(feature = "serde", serde(default = "seconds::<5>", with = "duration"))]
     pub down_after: Duration,
-    /// How long a node may be silent before its replicas are replaced. At least `down_after`. Less repairs sooner, but
-    /// copies data during a restart. Default 5 minutes.
+    /// How long a node may be silent before its replicas are replaced. At least `down_after`. Less repairs
+    /// sooner, but copies data during a restart. Default 5 minutes.
     #[cfg_attr(feature = "serde", serde(default = "seconds::<300>", with = "duration"))]
     pub dead_after: Duration,
-    /// When ranges split and merge. By default they split above 16 MiB or 2,500 requests a second, and merge when both
-    /// neighbours stay below 4 MiB and 250 requests a second.
+    /// When ranges split and merge. By default they split above 16 MiB or 2,500 requests a second, and merge
+    /// when both neighbours stay below 4 MiB and 250 requests a second.
     #[cfg_attr(feature = "serde", serde(default = "thresholds", deserialize_with = "tables::hot_spots"))]
     pub hot_spots: hot_spots::Config,
-    /// Returns the prefix that a key shares with the keys that must stay in its range. No split separates them, so one command
-    /// can change them all. Each key that starts with a result must have that result. Default `None`: a range can split between
-    /// any two keys.
+    /// Returns the prefix that a key shares with the keys that must stay in its range. No split separates
+    /// them, so one command can change them all. Each key that starts with a result must have that result.
+    /// Default `None`: a range can split between any two keys.
     ///
     /// ```
     /// # let mut config = quorate_sharded::Config::new(1, quorate_sharded::Seed::new("db:7000", 3));
@@ -64,8 +65,8 @@ pub struct Config {
     /// });
     /// ```
     ///
-    /// Set it before the first split, because it does not join keys that are already apart. Keys with one prefix are limited to
-    /// the size and load that one range can take.
+    /// Set it before the first split, because it does not join keys that are already apart. Keys with one
+    /// prefix are limited to the size and load that one range can take.
     #[doc(alias("prefix", "affinity", "interleave"))]
     #[cfg_attr(feature = "serde", serde(skip))]
     #[expect(clippy::type_complexity, reason = "an alias would hide the signature")]
@@ -79,23 +80,24 @@ pub struct Config {
     /// How long a call to another node may take. At least twice `raft.election_timeout_max`. Default 3 s.
     #[cfg_attr(feature = "serde", serde(default = "seconds::<3>", with = "duration"))]
     pub call_timeout: Duration,
-    /// The largest of the pages in which a merge or a restore hands keys to a range, 1 byte to 512 KiB. Default 256 KiB.
+    /// The largest of the pages in which a merge or a restore hands keys to a range, 1 byte to 512 KiB.
+    /// Default 256 KiB.
     #[cfg_attr(feature = "serde", serde(default = "page_bytes"))]
     pub page_bytes: usize,
-    /// Whether remote clients may administer the cluster: drain a node, back up, restore, recover a range, commit a version and ask about
-    /// one node. Default off.
+    /// Whether remote clients may administer the cluster: drain a node, back up, restore, recover a range,
+    /// commit a version and ask about one node. Default off.
     #[cfg_attr(feature = "serde", serde(default))]
     pub remote_admin: bool,
-    /// Whether the server is unhealthy and serves no call unless its cluster was [restored](crate::Client::restore_from), so that no
-    /// command gets in before the restore. Default off.
+    /// Whether the server is unhealthy and serves no call unless its cluster was
+    /// [restored](crate::Client::restore_from), so that no command gets in before the restore. Default off.
     #[cfg_attr(feature = "serde", serde(default))]
     pub await_restore: bool,
-    /// The server owns 2^32 Raft groups from this one on, in its log and on its transport. Other users of either must stay
-    /// out of that range. It cannot change. Default 2^48.
+    /// The server owns 2^32 Raft groups from this one on, in its log and on its transport. Other users of
+    /// either must stay out of that range. It cannot change. Default 2^48.
     #[cfg_attr(feature = "serde", serde(default = "first_group"))]
     pub first_group: u64,
-    /// For simulations: the seed of all random values, which must be new at each start. It also keeps all work on the
-    /// runtime's thread. Default `None`.
+    /// For simulations: the seed of all random values, which must be new at each start. It also keeps all
+    /// work on the runtime's thread. Default `None`.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub simulation_seed: Option<u64>,
     /// For `quorate` only.
@@ -104,7 +106,8 @@ pub struct Config {
     pub managed: Option<Managed>,
 }
 
-/// How a `quorate::Cluster` runs a server. With either value, a spare takes the place of a silent node as it takes a vote.
+/// How a `quorate::Cluster` runs a server. With either value, a spare takes the place of a silent node as it
+/// takes a vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Managed {
@@ -145,7 +148,8 @@ impl Config {
         (self.managed == Some(Managed::FollowsSize)).then(|| self.size())
     }
 
-    /// How long a node may be silent before a spare takes its place, which is the time for its vote. A plain server has no such time.
+    /// How long a node may be silent before a spare takes its place, which is the time for its vote. A plain
+    /// server has no such time.
     pub(crate) fn replace_after(&self) -> Option<Duration> {
         self.managed?;
         Some(self.of_metadata().seed?.autopilot?.stable_after)
@@ -163,7 +167,8 @@ impl Config {
     pub(crate) fn of_metadata(&self) -> quorate_raft::Config {
         let mut config = self.of_group(0);
         config.sleep_after = None;
-        // The coordinator commits version 2 only for a resize, so that other clusters can go back to release 0.1.4.
+        // The coordinator commits version 2 only for a resize, so that other clusters can go back to release
+        // 0.1.4.
         config.manual_version_commit |= self.managed.is_some();
         if let Some(seed) = &mut config.seed {
             let defaults = Autopilot::default().with_voters(seed.size.max(5));

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Grows the pages while that costs little time. On a slow link, a full page would time out, and delay the heartbeats.
+/// Grows the pages while that costs little time. On a slow link, a full page would time out, and delay the
+/// heartbeats.
 pub(crate) struct Pace {
     pub(crate) bytes: usize,
     bytes_max: usize,

@@ -12,9 +12,9 @@ use bytes::Bytes;
 
 /// The state of one range of keys. Each range is a Raft group with its own value of this type.
 ///
-/// All methods must be deterministic: no clocks, randomness or `HashMap` iteration order. A panic in `apply`, `split` or
-/// `merge` stops that range's replica, and one in `query` fails that query. The state, commands and answers are
-/// encoded with the names of their fields and variants, so the types
+/// All methods must be deterministic: no clocks, randomness or `HashMap` iteration order. A panic in `apply`,
+/// `split` or `merge` stops that range's replica, and one in `query` fails that query. The state, commands
+/// and answers are encoded with the names of their fields and variants, so the types
 /// [may gain both](quorate_raft::manual::changing_the_state_machine) later. The first range starts as
 /// `Self::default()`. See the [example](crate#example).
 #[doc(alias("state machine", "tablet", "region"))]
@@ -28,17 +28,19 @@ pub trait Shard: Default + Serialize + DeserializeOwned + Send + Sync + 'static 
     /// The result of a query.
     type Answer: Serialize + DeserializeOwned + Send + 'static;
 
-    /// Applies a committed command for `key`, which the range serves. Before it touches any other key, it must check
-    /// [`Context::contains`].
+    /// Applies a committed command for `key`, which the range serves. Before it touches any other key, it
+    /// must check [`Context::contains`].
     fn apply(&mut self, key: &[u8], command: Self::Command, context: &Context<'_>) -> Self::Response;
 
     /// Answers a query for `key`, which the range serves.
     fn query(&self, key: &[u8], query: Self::Query, context: &Context<'_>) -> Self::Answer;
 
-    /// Removes and returns the state of the keys from `at` on, in bytewise order. `at` can be any byte string.
+    /// Removes and returns the state of the keys from `at` on, in bytewise order. `at` can be any byte
+    /// string.
     ///
-    /// The leader first tries splits and merges on a copy. If [`sizes`](Self::sizes) then shows a key that is lost or on the
-    /// wrong side, the range does not split, and the server emits [`SplitRefused`](crate::Event::SplitRefused).
+    /// The leader first tries splits and merges on a copy. If [`sizes`](Self::sizes) then shows a key that is
+    /// lost or on the wrong side, the range does not split, and the server emits
+    /// [`SplitRefused`](crate::Event::SplitRefused).
     fn split(&mut self, at: &[u8]) -> Self;
 
     /// Takes over the state of the range that follows this one.
@@ -47,32 +49,33 @@ pub trait Shard: Default + Serialize + DeserializeOwned + Send + Sync + 'static 
     /// Lists the keys with their sizes in bytes, in any order. A range splits at the key that halves them.
     fn sizes(&self) -> impl Iterator<Item = (impl AsRef<[u8]>, u64)>;
 
-    /// The sum of [`sizes`](Self::sizes). The leader calls it each [`interval`](crate::Config::interval) in which the range
-    /// has changed, so keep a running total if ranges have many keys.
+    /// The sum of [`sizes`](Self::sizes). The leader calls it each [`interval`](crate::Config::interval) in
+    /// which the range has changed, so keep a running total if ranges have many keys.
     fn bytes(&self) -> u64 {
         self.sizes().fold(0, |sum, (_, bytes)| sum.saturating_add(bytes))
     }
 
-    /// What happens to stored fields that the state or a command lacks. Set it to [`Schema::exact`], so that the server stops
-    /// instead of losing them. The default drops and logs them, and keeps a range's snapshot that had them as a backup.
+    /// What happens to stored fields that the state or a command lacks. Set it to [`Schema::exact`], so that
+    /// the server stops instead of losing them. The default drops and logs them, and keeps a range's snapshot
+    /// that had them as a backup.
     const SCHEMA: Schema = Schema::lenient();
 
-    /// The version of this program's commands. Raise it with each new command and each change of `apply`. A range
-    /// commits the lowest of its replicas' versions.
+    /// The version of this program's commands. Raise it with each new command and each change of `apply`. A
+    /// range commits the lowest of its replicas' versions.
     const APPLICATION_VERSION: u32 = 0;
 
-    /// The lowest [`APPLICATION_VERSION`](Self::APPLICATION_VERSION) that can apply `command`. The command is refused until
-    /// its range has that version, so it cannot stop a server that is not upgraded yet.
+    /// The lowest [`APPLICATION_VERSION`](Self::APPLICATION_VERSION) that can apply `command`. The command is
+    /// refused until its range has that version, so it cannot stop a server that is not upgraded yet.
     fn required_version(command: &Self::Command) -> u32 {
         let _ = command;
         0
     }
 
-    /// Converts the state when its range's version rises through `versions`, and a restored or merged state of an older version. The
-    /// first range rises from version 0.
+    /// Converts the state when its range's version rises through `versions`, and a restored or merged state
+    /// of an older version. The first range rises from version 0.
     ///
-    /// A server first tries it on a copy. If that panics, the range keeps its version, the server is unhealthy, and it can go back to
-    /// the older program.
+    /// A server first tries it on a copy. If that panics, the range keeps its version, the server is
+    /// unhealthy, and it can go back to the older program.
     fn migrate(&mut self, versions: RangeInclusive<u32>, context: &Context<'_>) {
         let _ = (versions, context);
     }
@@ -128,16 +131,18 @@ impl<'a> Context<'a> {
         self.end
     }
 
-    /// The leader's wall clock at this command or query. For one key it does not go back, also across splits and merges.
+    /// The leader's wall clock at this command or query. For one key it does not go back, also across splits
+    /// and merges.
     ///
-    /// A query's time is at most one `raft.heartbeat_interval` old. If it would be older, the range commits an empty entry and
-    /// runs the query again. A query that does not call this method writes nothing.
+    /// A query's time is at most one `raft.heartbeat_interval` old. If it would be older, the range commits
+    /// an empty entry and runs the query again. A query that does not call this method writes nothing.
     pub fn time(&self) -> SystemTime {
         // The keys may have come from a range whose clock is ahead of this group's.
         self.query.map_or(self.time, |query| query.time().max(self.time))
     }
 
-    /// The [`Shard::APPLICATION_VERSION`] that the range has committed. Let it decide between old and new behaviour.
+    /// The [`Shard::APPLICATION_VERSION`] that the range has committed. Let it decide between old and new
+    /// behaviour.
     pub fn application_version(&self) -> u32 {
         self.application_version
     }

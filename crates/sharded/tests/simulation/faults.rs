@@ -1,4 +1,5 @@
-//! Faults that are aimed at splits, merges and moves. These are short, so random timing alone would miss them.
+//! Faults that are aimed at splits, merges and moves. These are short, so random timing alone would miss
+//! them.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -88,7 +89,8 @@ pub(super) async fn inject(cluster: &Cluster<Service>, chance: u32, coverage: &C
     }
 }
 
-/// Restarts the nodes on the newer program in turn, each when a step has advanced or after a pause. A canary goes back instead.
+/// Restarts the nodes on the newer program in turn, each when a step has advanced or after a pause. A canary
+/// goes back instead.
 pub(super) async fn upgrade(
     cluster: &Cluster<Service>,
     is_canary: bool,

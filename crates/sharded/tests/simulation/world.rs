@@ -91,7 +91,8 @@ impl World {
         self.config.lock().unwrap().raft.format_revision > 0
     }
 
-    /// Whether half of the metadata group's voters are dead, by a live node's log. Two deaths suffice while it has four, as after a drain.
+    /// Whether half of the metadata group's voters are dead, by a live node's log. Two deaths suffice while
+    /// it has four, as after a drain.
     pub(super) fn has_lost_metadata(&self, drained: Option<u64>) -> bool {
         let (dead, first_group) = (self.dead.borrow(), self.config.lock().unwrap().first_group);
         let logs = self

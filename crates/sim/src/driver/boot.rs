@@ -31,8 +31,8 @@ pub(super) struct Tasks(Arc<Mutex<JoinSet<()>>>);
 impl Boot {
     /// Spawns a task that is aborted when the node crashes. The report of a panic in it names the node.
     ///
-    /// Tasks spawned by other means outlive the crash, without a network. They must exit when the node's handle is
-    /// dropped, and [`Program::crash`](super::Program::crash) must cut them off from durable state.
+    /// Tasks spawned by other means outlive the crash, without a network. They must exit when the node's
+    /// handle is dropped, and [`Program::crash`](super::Program::crash) must cut them off from durable state.
     ///
     /// # Panics
     ///

@@ -25,8 +25,8 @@ use crate::world::StepKind;
 
 /// A handle to the simulated nodes and network of a [`Program`].
 ///
-/// Clones share the cluster. Spawn client tasks that hold one with `tokio::task::spawn_local`. See the [module
-/// example](super).
+/// Clones share the cluster. Spawn client tasks that hold one with `tokio::task::spawn_local`. See the
+/// [module example](super).
 pub struct Cluster<P: Program>(pub(super) Rc<Inner<P>>);
 
 pub(super) struct Inner<P: Program> {
@@ -124,8 +124,8 @@ impl<P: Program> Cluster<P> {
         &self.0.program
     }
 
-    /// Returns the run's trace. Messages are added in batches every few milliseconds, so a note can appear before
-    /// slightly earlier messages.
+    /// Returns the run's trace. Messages are added in batches every few milliseconds, so a note can appear
+    /// before slightly earlier messages.
     pub fn trace(&self) -> &Trace {
         &self.0.trace
     }
@@ -145,10 +145,11 @@ impl<P: Program> Cluster<P> {
         sleep(duration).await;
     }
 
-    /// Registers an invariant over the running nodes. An error ends the run with a [`Violation`] named `name`.
+    /// Registers an invariant over the running nodes. An error ends the run with a [`Violation`] named
+    /// `name`.
     ///
-    /// `check` runs every few milliseconds of simulated time, around scheduled faults and at the end. It can miss a
-    /// violation that lasts less than that interval.
+    /// `check` runs every few milliseconds of simulated time, around scheduled faults and at the end. It can
+    /// miss a violation that lasts less than that interval.
     pub fn invariant(
         &self,
         name: &'static str,
@@ -178,8 +179,9 @@ impl<P: Program> Cluster<P> {
 
     /// Starts fault injection, which lasts until [`heal`](Self::heal).
     ///
-    /// Generate `faults` within [`promise`](super::promise). [`Seeds`](crate::Seeds) fails the run if they include
-    /// corruption, pauses, clock faults, or disk faults that [`Program::disk_faults`] does not declare.
+    /// Generate `faults` within [`promise`](super::promise). [`Seeds`](crate::Seeds) fails the run if they
+    /// include corruption, pauses, clock faults, or disk faults that [`Program::disk_faults`] does not
+    /// declare.
     #[doc(alias("fault injection", "nemesis"))]
     pub fn unleash(&self, faults: Faults) {
         let ignored = if faults.link.corruption > 0 {
@@ -204,7 +206,8 @@ impl<P: Program> Cluster<P> {
     ///
     /// # Errors
     ///
-    /// If a node fails to restart, [`simulate`](super::simulate) ends the scenario and returns that violation.
+    /// If a node fails to restart, [`simulate`](super::simulate) ends the scenario and returns that
+    /// violation.
     pub async fn heal(&self) -> Result<(), Violation> {
         self.0.nemesis.borrow_mut().end();
         *self.0.links.borrow_mut() = Links::quiet();
@@ -215,7 +218,8 @@ impl<P: Program> Cluster<P> {
         self.start_all().await
     }
 
-    /// Partitions the network until [`heal_fault`](Self::heal_fault) or [`heal`](Self::heal). Returns the fault's ID.
+    /// Partitions the network until [`heal_fault`](Self::heal_fault) or [`heal`](Self::heal). Returns the
+    /// fault's ID.
     #[doc(alias = "partition")]
     pub fn cut(&self, links: Partition) -> u64 {
         self.add_link_fault(LinkFault::Cut(links))
@@ -267,7 +271,8 @@ impl<P: Program> Cluster<P> {
     ///
     /// # Errors
     ///
-    /// Returns the violation `a node starts` if [`Program::start`] fails or takes over a minute of simulated time.
+    /// Returns the violation `a node starts` if [`Program::start`] fails or takes over a minute of simulated
+    /// time.
     pub async fn start(&self, node: impl Into<NodeId>) -> Result<(), Violation> {
         let node = node.into();
         let Some(boot) = self.boot(node) else { return Ok(()) };

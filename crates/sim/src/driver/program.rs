@@ -22,8 +22,9 @@ pub trait Program: 'static {
 
     /// Called when a node crashes. The default drops the handle.
     ///
-    /// The node is already disconnected, and its [`Boot::spawn`] tasks are being aborted. Stop any other tasks here and
-    /// prevent them from writing durable state, because the next incarnation can start at any time.
+    /// The node is already disconnected, and its [`Boot::spawn`] tasks are being aborted. Stop any other
+    /// tasks here and prevent them from writing durable state, because the next incarnation can start at any
+    /// time.
     fn crash(&self, node: NodeId, handle: Self::Node) {
         let _ = (node, handle);
     }
@@ -38,8 +39,8 @@ pub trait Program: 'static {
         self.describe(answer)
     }
 
-    /// Declares which of [`Faults::disks`](crate::Faults::disks) the program injects into its simulated disks. Default:
-    /// none.
+    /// Declares which of [`Faults::disks`](crate::Faults::disks) the program injects into its simulated
+    /// disks. Default: none.
     fn disk_faults(&self) -> DiskPromise {
         DiskPromise::default()
     }
@@ -70,8 +71,8 @@ impl Default for Plan {
 
 /// Returns the fault model of the transport contract: loss, delay, partitions and crashes.
 ///
-/// Set `duplication` and `reordering` if the protocol also tolerates those. Corruption, pauses and clock faults are
-/// unsupported and fail a run that selects them.
+/// Set `duplication` and `reordering` if the protocol also tolerates those. Corruption, pauses and clock
+/// faults are unsupported and fail a run that selects them.
 #[doc(alias = "fault model")]
 pub fn promise() -> Promise {
     Promise {

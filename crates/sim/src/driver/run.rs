@@ -13,8 +13,8 @@ use crate::violation::Violation;
 
 /// Starts a cluster on a new runtime, runs `scenario`, and shuts the cluster down.
 ///
-/// The scenario is dropped at the first violation. If it succeeds, the invariants are checked once more. See the
-/// [module example](super).
+/// The scenario is dropped at the first violation. If it succeeds, the invariants are checked once more. See
+/// the [module example](super).
 ///
 /// # Errors
 ///
@@ -33,7 +33,8 @@ pub fn simulate<P: Program>(
     simulate_erased(run, plan, program, Box::new(|cluster| Box::pin(async move { scenario(cluster).await })))
 }
 
-/// A scenario with its type erased, so that the runtime's code is compiled once for each program and not for each test.
+/// A scenario with its type erased, so that the runtime's code is compiled once for each program and not for
+/// each test.
 type Scenario<'a, P> = Box<dyn FnOnce(Cluster<P>) -> Course<'a> + 'a>;
 type Course<'a> = Pin<Box<dyn Future<Output = Result<(), Violation>> + 'a>>;
 

@@ -12,8 +12,8 @@ use crate::world::Allowance;
 
 type Map<K, V> = HashMap<K, V, BuildHasherDefault<Fingerprint>>;
 
-/// Interns each node state, message, task and history, and caches the transitions between them. Global states consist
-/// of indices into these tables.
+/// Interns each node state, message, task and history, and caches the transitions between them. Global states
+/// consist of indices into these tables.
 pub(super) struct Catalogue<'e, N: Node, H> {
     pub(super) explorer: &'e Explorer<N, H>,
     pub(super) nodes: Vec<Local<N>>,
@@ -147,7 +147,8 @@ where
         Ok(place)
     }
 
-    /// The effect of a pending item that will always be a no-op if it is one now. `None` if it may matter later.
+    /// The effect of a pending item that will always be a no-op if it is one now. `None` if it may matter
+    /// later.
     pub(super) fn lasting(&mut self, node: u32, parcel: u32) -> Option<u32> {
         if let Some(known) = self.lasting.get(&(node, parcel)) {
             return *known;

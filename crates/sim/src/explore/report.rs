@@ -12,7 +12,8 @@ pub struct Explored {
     pub steps: u64,
     /// The greatest distance from the initial state, in steps.
     pub depth: usize,
-    /// Whether the search was exhaustive. False if it hit the limit on states or on identical messages or tasks.
+    /// Whether the search was exhaustive. False if it hit the limit on states or on identical messages or
+    /// tasks.
     pub complete: bool,
     /// The number of distinct single-node states.
     pub node_states: usize,

@@ -185,7 +185,8 @@ where
         if let Some(item) = item {
             let done = self.catalogue.effect_at(effect);
             let sends = !done.parcels.is_empty() || !done.urgent.is_empty();
-            // Delivering a no-op is not a step: every state reachable without the message is reachable with it.
+            // Delivering a no-op is not a step: every state reachable without the message is reachable with
+            // it.
             if done.node == before && !sends && !done.crashed && done.violation.is_none() {
                 let is_task = self.catalogue.is_task_of(item.what(), slot);
                 if !is_task && self.catalogue.remember(history, effect)? == history {
@@ -275,8 +276,8 @@ where
         state.items().map(Item::what).find(|parcel| self.is_spent(state, *parcel, ANSWERS_MAX))
     }
 
-    /// Whether a message is permanently a no-op: `lasts` holds, and all it would send is obsolete or already in flight
-    /// with unlimited deliveries.
+    /// Whether a message is permanently a no-op: `lasts` holds, and all it would send is obsolete or already
+    /// in flight with unlimited deliveries.
     fn is_spent(&mut self, state: &State, parcel: u32, answers: u32) -> bool {
         let node = state.nodes()[self.catalogue.receiver(parcel)];
         let Some(effect) = self.catalogue.lasting(node, parcel) else { return false };
@@ -347,8 +348,8 @@ where
         Box::new(CounterExample { violation, steps: lines, states, confirmed })
     }
 
-    /// Whether replaying the steps without the cache reproduces the violation. Each delivered message must have been
-    /// sent on the path.
+    /// Whether replaying the steps without the cache reproduces the violation. Each delivered message must
+    /// have been sent on the path.
     fn walk(&self, causes: &[(usize, Cause, Option<usize>)], violation: &Violation) -> bool {
         let Ok(mut walk) = self.catalogue.walk() else { return false };
         let mut sent: BTreeSet<String> = walk.sent.drain(..).collect();

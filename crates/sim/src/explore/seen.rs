@@ -1,4 +1,5 @@
-/// A set of 64-bit hashes. Open addressing in one allocation stores a hundred million keys in eight bytes each.
+/// A set of 64-bit hashes. Open addressing in one allocation stores a hundred million keys in eight bytes
+/// each.
 pub(super) struct Seen {
     slots: Vec<u64>,
     count: usize,
@@ -27,7 +28,8 @@ impl Seen {
     }
 
     fn put(slots: &mut [u64], hash: u64) -> bool {
-        // The table's size is not a power of two, so the index comes from the high bits. The hash is well mixed.
+        // The table's size is not a power of two, so the index comes from the high bits. The hash is well
+        // mixed.
         let mut place = ((u128::from(hash) * slots.len() as u128) >> 64) as usize;
         loop {
             match slots[place] {

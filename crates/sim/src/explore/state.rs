@@ -11,8 +11,8 @@ pub(super) struct State {
     nodes: usize,
 }
 
-/// A pending message or task with its remaining deliveries, summed over equal items. IDs stay below 2²⁷, because memory
-/// runs out long before.
+/// A pending message or task with its remaining deliveries, summed over equal items. IDs stay below 2²⁷,
+/// because memory runs out long before.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Item(u32);
 

@@ -16,8 +16,8 @@ impl Faults {
         Self::draw_within(swarm, &Promise::default())
     }
 
-    /// Generates random faults within a fault model. Each allowed fault is enabled for some seeds and disabled for
-    /// others. See [`Promise`] for an example.
+    /// Generates random faults within a fault model. Each allowed fault is enabled for some seeds and
+    /// disabled for others. See [`Promise`] for an example.
     pub fn draw_within(swarm: &mut Swarm, promise: &Promise) -> Self {
         let (partitions, partition_kinds) = draw_partitions(swarm, &promise.partitions);
         let [slowness, clogs] = ["slow_every_ms", "clog_every_ms"]

@@ -77,8 +77,8 @@ impl fmt::Debug for Records {
 }
 
 impl Failure {
-    /// Renders 90 events as an SVG space-time diagram: those up to the response that a history check blamed, or else the
-    /// last. Uses the shrunk run if there is one.
+    /// Renders 90 events as an SVG space-time diagram: those up to the response that a history check blamed,
+    /// or else the last. Uses the shrunk run if there is one.
     pub fn picture(&self) -> String {
         let title = format!("seed {} FAILED; violated: {}", self.seed, self.violation.invariant);
         let Records { last, blamed } = self.smallest();
@@ -92,8 +92,8 @@ impl Failure {
 
     /// Writes the diagram and the ShiViz log to `folder`, creating it if needed.
     ///
-    /// The files are named after the seed and the invariant. If that name is taken, a hash of the failure is added, so
-    /// that the files of another failure are not overwritten.
+    /// The files are named after the seed and the invariant. If that name is taken, a hash of the failure is
+    /// added, so that the files of another failure are not overwritten.
     ///
     /// # Errors
     ///

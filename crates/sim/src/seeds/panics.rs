@@ -1,4 +1,5 @@
-//! Sees the panics of this thread: their source location, which a payload lacks, and those that other code catches.
+//! Sees the panics of this thread: their source location, which a payload lacks, and those that other code
+//! catches.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -12,8 +13,8 @@ thread_local! {
     static IS_QUIET: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Starts recording the locations of panics on this thread. The process's panic hook still runs, and other threads are
-/// not affected.
+/// Starts recording the locations of panics on this thread. The process's panic hook still runs, and other
+/// threads are not affected.
 pub(super) fn watch() {
     install_hook();
     IS_WATCHED.set(true);

@@ -1,8 +1,8 @@
-//! Shrinks a failing run by delta debugging (Zeller and Hildebrandt, *Simplifying and Isolating Failure-Inducing
-//! Input*, TSE 2002).
+//! Shrinks a failing run by delta debugging (Zeller and Hildebrandt, *Simplifying and Isolating
+//! Failure-Inducing Input*, TSE 2002).
 //!
-//! It makes options milder one at a time and removes ever smaller chunks of faults and tasks. It also tries other
-//! salts, because the first failing schedule is seldom the shortest.
+//! It makes options milder one at a time and removes ever smaller chunks of faults and tasks. It also tries
+//! other salts, because the first failing schedule is seldom the shortest.
 
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ pub(super) fn shrink(
         seeds,
         scenario,
         found,
-        // Limit the events in total, so that shrinking takes no longer than that many runs of the failing seed.
+        // Limit the events in total, so that shrinking takes no longer than that many runs of the failing
+        // seed.
         events_left: run.trace.events().saturating_mul(runs_max as u64).max(100_000),
         runs_left: runs_max,
         best: start.clone(),

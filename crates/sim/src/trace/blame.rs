@@ -8,8 +8,8 @@ use super::record::{Record, What};
 use crate::violation::Violation;
 
 thread_local! {
-    /// The number of records of the trace that last recorded on this thread. A run stays on one thread, so this tells a
-    /// `Recorder` where in the run it is, although it has no access to the trace.
+    /// The number of records of the trace that last recorded on this thread. A run stays on one thread, so
+    /// this tells a `Recorder` where in the run it is, although it has no access to the trace.
     static POSITION: Cell<u64> = const { Cell::new(0) };
 }
 

@@ -71,7 +71,8 @@ fn gutter(canvas: &mut Canvas, layout: &Layout) {
     }
 }
 
-/// Draws each node's name and lifeline: solid while it is up, dotted while it is down, with a band for its role.
+/// Draws each node's name and lifeline: solid while it is up, dotted while it is down, with a band for its
+/// role.
 fn lifelines(canvas: &mut Canvas, layout: &Layout) {
     for (node, column) in &layout.columns {
         let x = layout.x(*column);

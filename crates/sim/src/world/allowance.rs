@@ -1,10 +1,11 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// The failure budget: whether another node can crash without exceeding [`Faults::down_max`](crate::Faults::down_max).
+/// The failure budget: whether another node can crash without exceeding
+/// [`Faults::down_max`](crate::Faults::down_max).
 ///
-/// The world limits its scheduled crashes but always executes [`Action::Crash`](crate::Action::Crash). A node should
-/// therefore check the budget before it injects a fatal disk failure. Clones share the budget.
+/// The world limits its scheduled crashes but always executes [`Action::Crash`](crate::Action::Crash). A node
+/// should therefore check the budget before it injects a fatal disk failure. Clones share the budget.
 #[doc(alias = "failure budget")]
 #[derive(Clone, Debug, Default)]
 pub struct Allowance(Rc<Counts>);

@@ -12,8 +12,8 @@ use crate::node::Node;
 use crate::trace::What;
 
 impl<N: Node> World<N> {
-    /// Advances both of a node's clocks by `ahead`, and steps its wall clock by a further `wall_nanos`, which can be
-    /// negative.
+    /// Advances both of a node's clocks by `ahead`, and steps its wall clock by a further `wall_nanos`, which
+    /// can be negative.
     pub fn jump(&mut self, node: NodeId, ahead: Duration, wall_nanos: i64) {
         if let Some(clock) = self.clocks.get_mut(&node) {
             // A jump that the test requests may exceed the fault model's bound.
@@ -33,7 +33,8 @@ impl<N: Node> World<N> {
         }
     }
 
-    /// Sets a node's clock drift in parts per million, clamped to ±500,000. A positive value makes its clocks run fast.
+    /// Sets a node's clock drift in parts per million, clamped to ±500,000. A positive value makes its clocks
+    /// run fast.
     pub fn drift(&mut self, node: NodeId, ppm: i32) {
         if let Some(clock) = self.clocks.get_mut(&node) {
             clock.unbind();

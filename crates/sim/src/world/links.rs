@@ -9,7 +9,8 @@ use crate::partition::Partition;
 use crate::trace::What;
 
 impl<N: Node> World<N> {
-    /// Partitions the network until [`heal_fault`](World::heal_fault) or [`heal`](World::heal). Returns the fault's ID.
+    /// Partitions the network until [`heal_fault`](World::heal_fault) or [`heal`](World::heal). Returns the
+    /// fault's ID.
     #[doc(alias = "partition")]
     pub fn cut(&mut self, links: Partition) -> u64 {
         let number = self.link_fault("cut", &links, 0);
@@ -17,8 +18,8 @@ impl<N: Node> World<N> {
         number
     }
 
-    /// Multiplies the latency of `links` by `factor` until [`heal_fault`](World::heal_fault) or [`heal`](World::heal).
-    /// Returns the fault's ID.
+    /// Multiplies the latency of `links` by `factor` until [`heal_fault`](World::heal_fault) or
+    /// [`heal`](World::heal). Returns the fault's ID.
     pub fn slow(&mut self, links: Partition, factor: u32) -> u64 {
         let number = self.link_fault("slow", &links, u64::from(factor));
         self.network.slow(number, links, factor);

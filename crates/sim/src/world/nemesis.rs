@@ -19,7 +19,8 @@ impl<N: Node> World<N> {
     /// Starts fault injection, which lasts until [`heal`](World::heal).
     ///
     /// A second call replaces the settings and picks new clock errors. Faults in progress end as scheduled.
-    /// [`Seeds`](crate::Seeds) fails the run if `faults` has a disk fault that [`Node::disk_faults`] does not declare.
+    /// [`Seeds`](crate::Seeds) fails the run if `faults` has a disk fault that [`Node::disk_faults`] does not
+    /// declare.
     #[doc(alias("fault injection", "nemesis"))]
     pub fn unleash(&mut self, faults: Faults) {
         self.generation += 1;
@@ -38,8 +39,8 @@ impl<N: Node> World<N> {
 
     /// Stops fault injection: resets all links, stops clock drift, and restarts or resumes all nodes.
     ///
-    /// Delayed messages keep their arrival times, and clocks keep their offsets. Disk faults that a node injects itself
-    /// are not affected.
+    /// Delayed messages keep their arrival times, and clocks keep their offsets. Disk faults that a node
+    /// injects itself are not affected.
     ///
     /// # Errors
     ///
@@ -137,8 +138,8 @@ impl<N: Node> World<N> {
         self.check(Step { at: self.now, node: Some(id), kind: StepKind::Started })
     }
 
-    /// Pauses a node. It handles the deferred events in order when it resumes. Overlapping pauses last until the later
-    /// end.
+    /// Pauses a node. It handles the deferred events in order when it resumes. Overlapping pauses last until
+    /// the later end.
     pub fn pause(&mut self, node: NodeId, lasting: Duration) {
         if let Some(slot) = self.slots.get_mut(&node) {
             slot.paused_until = slot.paused_until.max(self.now + lasting);

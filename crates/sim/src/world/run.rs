@@ -14,7 +14,8 @@ use crate::trace::{Loss, What, cut};
 use crate::violation::Violation;
 
 impl<N: Node> World<N> {
-    /// Processes the next event due by `limit`. If there is none, advances the time to `limit` and returns `false`.
+    /// Processes the next event due by `limit`. If there is none, advances the time to `limit` and returns
+    /// `false`.
     ///
     /// # Errors
     ///
@@ -107,8 +108,8 @@ impl<N: Node> World<N> {
         self.take(node, order, due)
     }
 
-    /// Delivers the oldest deferred event. It was counted when due, so only an empty wake counts toward the livelock
-    /// limit.
+    /// Delivers the oldest deferred event. It was counted when due, so only an empty wake counts toward the
+    /// livelock limit.
     fn wake(&mut self, node: NodeId, life: u64) -> Result<(), Violation> {
         let now = self.now;
         let awake = |slot: &&mut Slot<N>| slot.up && slot.life == life && slot.paused_until <= now;
@@ -336,11 +337,13 @@ impl fmt::Write for HashText {
     }
 }
 
-/// More events than this at one instant are a livelock. The limit leaves room for every node of a large cluster.
+/// More events than this at one instant are a livelock. The limit leaves room for every node of a large
+/// cluster.
 const INSTANT_EVENTS_MAX: u32 = 100_000;
 /// More outputs than this for one event fail the run.
 const POLLS_MAX: u32 = 1_000_000;
-/// The interval, in events, at which a node's fingerprint is hashed into the trace. Its cost grows with the state.
+/// The interval, in events, at which a node's fingerprint is hashed into the trace. Its cost grows with the
+/// state.
 const STATE_HASH_EVERY: u64 = 64;
 /// Of messages without a digest, one in this many is hashed into the trace as text.
 const TEXT_HASH_EVERY: u64 = 16;

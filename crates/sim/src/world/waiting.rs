@@ -8,7 +8,8 @@ impl<T> Waiting<T> {
         Self(VecDeque::new())
     }
 
-    /// Inserts an event by its sequence number. Most go at the end; one that was already deferred elsewhere may not.
+    /// Inserts an event by its sequence number. Most go at the end; one that was already deferred elsewhere
+    /// may not.
     pub(super) fn put(&mut self, order: u64, item: T) {
         let place = self.0.partition_point(|(known, _)| *known < order);
         self.0.insert(place, (order, item));

@@ -1,5 +1,5 @@
-//! A register on three nodes, led by the first. It acknowledges a write after replicating it or, with the bug, before.
-//! The bug is in the order of two awaits, not in a sans-IO core.
+//! A register on three nodes, led by the first. It acknowledges a write after replicating it or, with the
+//! bug, before. The bug is in the order of two awaits, not in a sans-IO core.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -85,7 +85,8 @@ impl Program for Registers {
 }
 
 impl Replica {
-    /// Sends a version to the other nodes and returns the newest that a majority reports. `None` without a majority.
+    /// Sends a version to the other nodes and returns the newest that a majority reports. `None` without a
+    /// majority.
     async fn spread(&self, version: Version) -> Option<Version> {
         let (mut known, mut newest) = (1, version);
         let here = self.transport.local().node;

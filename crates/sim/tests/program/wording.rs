@@ -4,8 +4,8 @@ use std::fs;
 
 use super::{run, scratch};
 
-/// The program's output, exit status and diagram for `steps`. A step such as `0i write 1` has a process, a kind (`i`
-/// invocation, `o` response, `n` no response), a call and a value.
+/// The program's output, exit status and diagram for `steps`. A step such as `0i write 1` has a process, a
+/// kind (`i` invocation, `o` response, `n` no response), a call and a value.
 fn said(name: &str, steps: &str, arguments: &[&str]) -> (String, Option<i32>, String) {
     let line = |step: &str| {
         let mut words = step.trim().splitn(3, ' ');

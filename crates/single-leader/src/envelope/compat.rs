@@ -1,13 +1,12 @@
 //! Converts between an [`Envelope`] and the [`Message`] of wire format 1, which all releases decode.
 //!
-//! That format has no handshake. The request travels as a [`Body::Canvass`] whose ID has the top bit set, which release
-//! 0.1.0 answers like any other. A [`Hello::V2`] travels as the only record of a [`Body::Fetched`] with that ID. Later
-//! versions may append fields to the record.
+//! That format has no handshake. The request travels as a [`Body::Canvass`] whose ID has the top bit set,
+//! which release 0.1.0 answers like any other. A [`Hello::V2`] travels as the only record of a
+//! [`Body::Fetched`] with that ID. Later versions may append fields to the record.
 //!
-//! A [corrupt](Fetched::corrupt) key follows the records of its page, listed twice: without a value, then with its
-//! checksum. An
-//! [`Entries::confirmed_call`] travels as an age of 2^63 plus its distance from the reply's ID, which earlier releases take
-//! for no confirmation.
+//! A [corrupt](Fetched::corrupt) key follows the records of its page, listed twice: without a value, then
+//! with its checksum. An [`Entries::confirmed_call`] travels as an age of 2^63 plus its distance from the
+//! reply's ID, which earlier releases take for no confirmation.
 
 #[cfg(test)]
 mod frozen;
@@ -51,7 +50,8 @@ pub(crate) fn encode(envelope: Envelope) -> Message {
     Message { history, store, boot, epoch, body }
 }
 
-/// `recipient` is this node's process incarnation. A hello for an earlier one decodes as a reply that matches no request.
+/// `recipient` is this node's process incarnation. A hello for an earlier one decodes as a reply that matches
+/// no request.
 pub(crate) fn decode(message: Message, recipient: BootId) -> Result<Envelope, WireError> {
     let Message { history, store, boot, epoch, body } = message;
     let own = HandshakeId::of(recipient);

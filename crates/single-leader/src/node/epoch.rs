@@ -59,8 +59,8 @@ impl Node {
         cx.set_sync_state(SyncState::CaughtUp);
         cx.write_group();
         self.puller.reset(cx);
-        // An empty entry marks the start of the epoch. No peer may roll back before it is durable: if it were lost,
-        // the entries that they dropped could be the newest ones.
+        // An empty entry marks the start of the epoch. No peer may roll back before it is durable: if it were
+        // lost, the entries that they dropped could be the newest ones.
         self.append(&[]);
         self.reads.became_leader(self.cx.log.last());
         self.cx.await_epoch_sync();

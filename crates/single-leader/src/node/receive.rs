@@ -56,9 +56,9 @@ impl Node {
 
     /// Notes the sender of a message.
     ///
-    /// A node that returns with another store has forgotten everything. A late message from the lost store counts as
-    /// it would have before: the new store holds what it vouches for by the time it counts. Replies to pulls are the
-    /// exception: one could start a state transfer that the lost store cannot serve.
+    /// A node that returns with another store has forgotten everything. A late message from the lost store
+    /// counts as it would have before: the new store holds what it vouches for by the time it counts. Replies
+    /// to pulls are the exception: one could start a state transfer that the lost store cannot serve.
     fn observe(&mut self, node: NodeId, store: StoreId, boot: BootId) {
         let incarnation = self.handshakes.observe(node, store, boot);
         if incarnation != Incarnation::Same {

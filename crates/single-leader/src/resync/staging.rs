@@ -1,8 +1,9 @@
-//! Collects a rollback or state transfer beside the node's data, which stays intact until the source is not needed.
+//! Collects a rollback or state transfer beside the node's data, which stays intact until the source is not
+//! needed.
 //!
-//! Fetched records, and the changes of the entries that arrive meanwhile, go to the [`STAGED`] keyspace. Until they are
-//! complete, a crash or a new epoch abandons them, and the node can lead with what it had. One atomic batch then
-//! switches the log and starts the [installation](crate::records).
+//! Fetched records, and the changes of the entries that arrive meanwhile, go to the [`STAGED`] keyspace.
+//! Until they are complete, a crash or a new epoch abandons them, and the node can lead with what it had. One
+//! atomic batch then switches the log and starts the [installation](crate::records).
 
 use bytes::Bytes;
 use quorate_core::NodeId;
@@ -22,7 +23,8 @@ pub(super) struct Staging {
     pub(super) source: NodeId,
     /// The records that are still to be fetched.
     pub(super) progress: SyncState,
-    /// The last index that the node's own log keeps, and the last entry of it that can have been acknowledged.
+    /// The last index that the node's own log keeps, and the last entry of it that can have been
+    /// acknowledged.
     pub(super) common: (u64, Mark),
     /// Set once the remains of earlier transfers are removed.
     pub(super) is_open: bool,

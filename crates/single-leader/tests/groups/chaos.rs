@@ -145,7 +145,8 @@ fn nothing_acknowledged_is_lost_among_more_nodes() {
     });
 }
 
-/// Regression: one node returned with a new disk and another restarted, after which no node could become the leader.
+/// Regression: one node returned with a new disk and another restarted, after which no node could become the
+/// leader.
 #[test]
 fn a_leader_is_found_after_a_lost_disk() {
     let seeds =
@@ -161,8 +162,8 @@ fn a_leader_is_found_though_both_the_old_and_the_new_one_were_stopped() {
     seeds.check(|run| chaos(run, Promotion::Lossless, |_| {}));
 }
 
-/// A candidate got a delayed answer from a donor whose disk had been replaced since, and discarded its records for a state
-/// transfer. They were the last copy of acknowledged writes.
+/// A candidate got a delayed answer from a donor whose disk had been replaced since, and discarded its
+/// records for a state transfer. They were the last copy of acknowledged writes.
 #[test]
 fn a_late_answer_from_a_lost_disk_discards_no_records() {
     let seeds =

@@ -213,7 +213,8 @@ async fn a_state_transfer_destroys_no_copy_that_it_cannot_verify() {
     }
 }
 
-/// Node 2 has missed the delete. The leader's disk brings back the record, the checksum, or the record and a part of it.
+/// Node 2 has missed the delete. The leader's disk brings back the record, the checksum, or the record and a
+/// part of it.
 #[tokio::test(start_paused = true)]
 async fn a_state_transfer_revives_no_deleted_key() {
     for (has_record, checksum_bytes) in [(true, None), (false, Some(5)), (true, Some(0)), (true, Some(2))] {
@@ -260,8 +261,8 @@ async fn a_flipped_bit_in_a_key_makes_two_keys_corrupt_until_a_peer_or_a_write_r
     }
 }
 
-/// `balance` has only its checksum and `calance` only an equal record, as after a flipped bit. But `calance` is a live key,
-/// and `balance` is live too or was renamed to it.
+/// `balance` has only its checksum and `calance` only an equal record, as after a flipped bit. But `calance`
+/// is a live key, and `balance` is live too or was renamed to it.
 #[tokio::test(start_paused = true)]
 async fn lost_writes_that_look_like_a_flipped_key_delete_no_key_and_revive_none() {
     for keys in [["balance", "calance"], ["calance", "balance"]] {
@@ -284,7 +285,8 @@ async fn lost_writes_that_look_like_a_flipped_key_delete_no_key_and_revive_none(
     }
 }
 
-/// Node 2 gets a change of `balance` from the log before the page with that key. Then the leader's disk fails.
+/// Node 2 gets a change of `balance` from the log before the page with that key. Then the leader's disk
+/// fails.
 #[tokio::test(start_paused = true)]
 async fn a_state_transfer_keeps_what_the_receiver_got_from_the_log() {
     let faults: [fn(SimulatedStorage, Option<Bytes>); 3] = [
@@ -333,7 +335,8 @@ async fn outrun_the_log(group: &Group) {
     settle().await;
 }
 
-/// Node 2 receives `balance` as corrupt, and its disk later loses the removal of that marker. Node 3 misses the delete.
+/// Node 2 receives `balance` as corrupt, and its disk later loses the removal of that marker. Node 3 misses
+/// the delete.
 #[tokio::test(start_paused = true)]
 async fn a_leftover_marker_revives_no_deleted_key() {
     let group = behind_the_log(3, "50").await;

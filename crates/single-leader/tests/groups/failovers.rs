@@ -139,8 +139,9 @@ fn failover_losses_match_the_acknowledgement_mode() {
     assert_eq!(worst[5..], [0, 0, 0]);
 }
 
-/// A partitioned leader has unreplicated writes. It follows its successor, which crashes before the third node has caught
-/// up. The old leader then has the only copy of the acknowledged writes, and has just begun to roll back the rest.
+/// A partitioned leader has unreplicated writes. It follows its successor, which crashes before the third
+/// node has caught up. The old leader then has the only copy of the acknowledged writes, and has just begun
+/// to roll back the rest.
 #[test]
 fn a_node_in_a_rollback_still_serves_the_earlier_entries() {
     seeds(0..30).check(|run| {

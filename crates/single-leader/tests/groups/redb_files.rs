@@ -26,7 +26,8 @@ fn write_file(path: &Path) -> Vec<u8> {
     fs::read(path).expect("readable")
 }
 
-/// Each used page zeroed, and with single bits flipped. The header page has bits flipped in each of its fields.
+/// Each used page zeroed, and with single bits flipped. The header page has bits flipped in each of its
+/// fields.
 fn damaged(intact: &[u8]) -> impl Iterator<Item = (String, Vec<u8>)> {
     let mut rng = Rng::from_seed(1);
     let mut bits: Vec<usize> =

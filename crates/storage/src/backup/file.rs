@@ -1,10 +1,12 @@
 //! Backup file format 2. Integers are little-endian.
 //!
-//! The magic number is followed by frames: a length (4 bytes), a payload and a checksum (8 bytes) that is seeded with
-//! the previous one. The first frame holds the store ID, the next ones hold batches of writes, and an empty one
-//! ends them. The last frame holds the [description](super::info). Format 1 has another magic number and no description.
+//! The magic number is followed by frames: a length (4 bytes), a payload and a checksum (8 bytes) that is
+//! seeded with the previous one. The first frame holds the store ID, the next ones hold batches of writes,
+//! and an empty one ends them. The last frame holds the [description](super::info). Format 1 has another
+//! magic number and no description.
 //!
-//! Format 3 differs from format 2 only in its magic number. It holds a [whole leaderless store](super::whole) instead of one node's storage.
+//! Format 3 differs from format 2 only in its magic number. It holds a [whole leaderless store](super::whole)
+//! instead of one node's storage.
 
 use std::io::{self, Read};
 
@@ -128,7 +130,8 @@ impl<R: Read> BackupReader<R> {
         Ok(payload)
     }
 
-    /// Reads up to `count` bytes. Memory grows with the bytes read, so a corrupt length allocates nothing extra.
+    /// Reads up to `count` bytes. Memory grows with the bytes read, so a corrupt length allocates nothing
+    /// extra.
     fn bytes(&mut self, count: u32) -> io::Result<Bytes> {
         let mut bytes = Vec::new();
         self.file.by_ref().take(count.into()).read_to_end(&mut bytes)?;

@@ -1,7 +1,7 @@
 //! The description that ends a backup file of format 2.
 //!
-//! Its fields are the cluster ID, the node ID and the nanoseconds since the Unix epoch (8 bytes each), then the
-//! replication style and two flags (1 byte each). Later versions may append fields.
+//! Its fields are the cluster ID, the node ID and the nanoseconds since the Unix epoch (8 bytes each), then
+//! the replication style and two flags (1 byte each). Later versions may append fields.
 
 use std::fs::File;
 use std::io::{self, BufReader};
@@ -17,7 +17,8 @@ use crate::Tenant;
 use crate::error::WireError;
 use crate::internal::wire::Reader;
 
-/// What a backup file says about itself. The optional fields are `None` in format 1, which release 0.1.1 wrote.
+/// What a backup file says about itself. The optional fields are `None` in format 1, which release 0.1.1
+/// wrote.
 #[doc(alias("manifest", "verify backup"))]
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -28,16 +29,18 @@ pub struct BackupInfo {
     pub store: StoreId,
     /// The cluster ID of the node's transport.
     pub cluster: Option<ClusterId>,
-    /// The node that made the backup. No other node starts from it, unless it [has the whole store](Self::is_whole_store).
+    /// The node that made the backup. No other node starts from it, unless it
+    /// [has the whole store](Self::is_whole_store).
     pub node: Option<NodeId>,
     /// The node's replication style.
     pub style: Option<Tenant>,
     /// The moment that the records are from, by the node's system clock.
     pub time: Option<SystemTime>,
-    /// Whether the node had caught up. For a multi-leader site: with each linked site, at some time since it started.
+    /// Whether the node had caught up. For a multi-leader site: with each linked site, at some time since it
+    /// started.
     pub was_caught_up: Option<bool>,
-    /// Whether all undelivered hints are included. It is `false` if the hint log could not be read, or if there were
-    /// hints and the application uses their keyspace, `0xffff_ff48`.
+    /// Whether all undelivered hints are included. It is `false` if the hint log could not be read, or if
+    /// there were hints and the application uses their keyspace, `0xffff_ff48`.
     pub has_all_hints: Option<bool>,
 }
 
@@ -66,12 +69,14 @@ impl BackupInfo {
         Err(BackupError::file(path.as_ref())(io::Error::new(io::ErrorKind::InvalidData, reason)))
     }
 
-    /// Whether the file has all keys of a leaderless store, instead of one node's storage. Any node can start from such a file.
+    /// Whether the file has all keys of a leaderless store, instead of one node's storage. Any node can start
+    /// from such a file.
     pub fn is_whole_store(&self) -> bool {
         self.format == 3
     }
 
-    /// Whether the node had caught up and all its hints are included. It is `false` in format 1, which does not say.
+    /// Whether the node had caught up and all its hints are included. It is `false` in format 1, which does
+    /// not say.
     pub fn is_complete(&self) -> bool {
         self.was_caught_up == Some(true) && self.has_all_hints == Some(true)
     }

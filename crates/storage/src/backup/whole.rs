@@ -1,4 +1,5 @@
-//! Writes a backup of a whole leaderless store. Its records come over the network, so no thread waits for them.
+//! Writes a backup of a whole leaderless store. Its records come over the network, so no thread waits for
+//! them.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -45,7 +46,8 @@ impl WholeEncoder {
     }
 }
 
-/// A new backup file, which gets its name in [`finish`](Self::finish). Dropping it before that deletes the file.
+/// A new backup file, which gets its name in [`finish`](Self::finish). Dropping it before that deletes the
+/// file.
 pub struct WholeFile {
     path: PathBuf,
     new: NewFile,

@@ -13,8 +13,8 @@ struct Seen {
     records: Vec<(Key, Bytes)>,
 }
 
-/// Runs a storage through several crashes. After each, it must equal the model at some batch between the last sync and
-/// the crash.
+/// Runs a storage through several crashes. After each, it must equal the model at some batch between the last
+/// sync and the crash.
 pub(super) fn check<S: Subject>(subject: &mut S, seed: u64) {
     let mut rng = Rng::from_seed(seed);
     let mut survivor = MemoryStorage::new(StoreId::new(1));

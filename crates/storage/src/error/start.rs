@@ -22,7 +22,8 @@ pub enum StartError {
     /// New storage has heard from no seed. The text gives the reason for each.
     #[error("node not started: no seed answered within 30 s: {0}")]
     Seeds(String),
-    /// New storage has neither found a cluster behind its seed nor formed one in time. The text gives the reason.
+    /// New storage has neither found a cluster behind its seed nor formed one in time. The text gives the
+    /// reason.
     #[error("node not started: it could not join or form a cluster: {0}")]
     Formation(String),
 }

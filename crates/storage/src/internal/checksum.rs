@@ -1,7 +1,7 @@
 //! The checksum of storage format 2.
 //!
-//! A value is followed by the format version (1 byte) and a little-endian checksum (4 bytes). The checksum also covers
-//! the value's location, so a corrupt key cannot move it. Format 1 values have no trailer.
+//! A value is followed by the format version (1 byte) and a little-endian checksum (4 bytes). The checksum
+//! also covers the value's location, so a corrupt key cannot move it. Format 1 values have no trailer.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -3,10 +3,11 @@ use std::time::Duration;
 use quorate_causality::HybridStamp;
 use quorate_core::Time;
 
-/// A sans-IO hybrid logical clock. Its timestamps increase, also across restarts, and stay close to the wall clock.
+/// A sans-IO hybrid logical clock. Its timestamps increase, also across restarts, and stay close to the wall
+/// clock.
 ///
-/// It extrapolates between readings of the wall clock. Like `HybridClock`, it issues timestamps only up to a durable
-/// bound.
+/// It extrapolates between readings of the wall clock. Like `HybridClock`, it issues timestamps only up to a
+/// durable bound.
 #[derive(Clone, Debug)]
 pub struct StampClock {
     /// The latest wall-clock reading, with the node's time.
@@ -18,7 +19,8 @@ pub struct StampClock {
     /// Whether a timestamp was requested since the last reservation. An idle clock reserves nothing.
     is_wanted: bool,
     drift_max: Duration,
-    /// The highest timestamp that an earlier incarnation may have issued. It is usually far above those that it did.
+    /// The highest timestamp that an earlier incarnation may have issued. It is usually far above those that
+    /// it did.
     recovered: u64,
     /// No timestamp is issued before this time, because it would be too far ahead of the wall clock.
     held_until: Time,
@@ -57,10 +59,10 @@ impl StampClock {
 
     pub fn tell(&mut self, now: Time, wall: Time) {
         self.told = Some((now, wall));
-        // The first timestamp follows the previous incarnation's whole reservation. Wait until the wall clock reaches
-        // it, or it could win over another node's later write although all clocks are right. If it is further ahead
-        // than a reservation can be, the wall clock was set back, and the wait would be as long as that step. The wait
-        // happens only once.
+        // The first timestamp follows the previous incarnation's whole reservation. Wait until the wall clock
+        // reaches it, or it could win over another node's later write although all clocks are right. If it is
+        // further ahead than a reservation can be, the wall clock was set back, and the wait would be as long
+        // as that step. The wait happens only once.
         let ahead = HybridStamp::from_u64(self.recovered).time().since(wall);
         let ahead = ahead.min(self.drift_max + AHEAD);
         self.held_until = self.held_until.min(now + ahead);
@@ -82,8 +84,8 @@ impl StampClock {
         Ok(HybridStamp::from_u64(next))
     }
 
-    /// Observes another clock's timestamp, so that later ones exceed it. Fails if it is too far ahead of the wall
-    /// clock.
+    /// Observes another clock's timestamp, so that later ones exceed it. Fails if it is too far ahead of the
+    /// wall clock.
     pub fn observe(&mut self, now: Time, stamp: HybridStamp) -> Result<(), NoStamp> {
         self.admit(now, stamp)?;
         self.last = self.last.max(stamp.as_u64());
@@ -103,8 +105,9 @@ impl StampClock {
         self.doubted = self.last;
     }
 
-    /// Returns whether the local wall clock now agrees that the rejected timestamp was too far ahead, so it has been
-    /// corrected. Timestamps then follow it again, and the later ones that were issued become [void](Self::is_void).
+    /// Returns whether the local wall clock now agrees that the rejected timestamp was too far ahead, so it
+    /// has been corrected. Timestamps then follow it again, and the later ones that were issued become
+    /// [void](Self::is_void).
     pub fn set_back(&mut self, now: Time) -> bool {
         let Some(wall) = self.wall(now) else { return false };
         if self.doubted <= HybridStamp::at(wall.time() + self.drift_max).as_u64() {
@@ -119,7 +122,8 @@ impl StampClock {
         true
     }
 
-    /// Whether this clock issued a timestamp while it was wrong, which shows in that it exceeds the reservation.
+    /// Whether this clock issued a timestamp while it was wrong, which shows in that it exceeds the
+    /// reservation.
     pub fn is_void(&self, stamp: HybridStamp) -> bool {
         stamp.as_u64() > self.reserving
     }
@@ -160,7 +164,8 @@ impl StampClock {
         self.wall(now).map(HybridStamp::time)
     }
 
-    /// Requests a reservation up to the present, to cover stamps that an old copy of the storage does not know.
+    /// Requests a reservation up to the present, to cover stamps that an old copy of the storage does not
+    /// know.
     pub fn catch_up(&mut self) {
         self.is_wanted = true;
     }
@@ -171,8 +176,8 @@ impl StampClock {
     }
 }
 
-/// How far beyond the maximum drift timestamps are reserved. A restart waits until the wall clock has passed the
-/// reservation.
+/// How far beyond the maximum drift timestamps are reserved. A restart waits until the wall clock has passed
+/// the reservation.
 const AHEAD: Duration = Duration::from_millis(200);
 /// The minimum reservation, 4 ms, so that a clock that was set back still makes progress.
 const LEAST_AHEAD: u64 = 4 << 16;

@@ -1,4 +1,5 @@
-//! One set of rules behind both errors of a config: the released [`ConfigError`] and the shared [`InvalidConfig`].
+//! One set of rules behind both errors of a config: the released [`ConfigError`] and the shared
+//! [`InvalidConfig`].
 
 use std::fmt::Debug;
 

@@ -63,7 +63,8 @@ pub async fn recover<R: Send + 'static>(
     })
 }
 
-/// Delivers the protocol's messages to `inbox`, and its calls to the stop checks. They are decoded on the transport's task.
+/// Delivers the protocol's messages to `inbox`, and its calls to the stop checks. They are decoded on the
+/// transport's task.
 pub fn connect<H: Host>(
     transport: Arc<dyn Transport>,
     protocol: ProtocolId,
@@ -85,7 +86,8 @@ pub fn connect<H: Host>(
     Ok((network, stop_checks))
 }
 
-/// Sends a message or drops it. The core resends what still matters. Returns whether the transport knows the peer.
+/// Sends a message or drops it. The core resends what still matters. Returns whether the transport knows the
+/// peer.
 pub fn send(network: &Network, to: NodeId, head: Bytes, slices: Vec<Bytes>, urgency: Urgency) -> bool {
     let lane = if urgency == Urgency::Bulk { Lane::Bulk } else { Lane::Normal };
     let sent = network.send(to, network.message(Body::with_slices(head, slices)).on_lane(lane));

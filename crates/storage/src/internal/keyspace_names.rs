@@ -1,7 +1,7 @@
 //! Remembers the names from which this process has derived keyspace IDs, so that an error can show them.
 //!
-//! A [`KeyspaceId`] is only a number. The table has a fixed size and takes no lock, because a program may convert a name for each
-//! request. It affects nothing but the text of errors.
+//! A [`KeyspaceId`] is only a number. The table has a fixed size and takes no lock, because a program may
+//! convert a name for each request. It affects nothing but the text of errors.
 
 use std::sync::OnceLock;
 

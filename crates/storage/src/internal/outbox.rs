@@ -14,8 +14,8 @@ use crate::{Scanned, StateName, Write};
 
 /// Queues a node's outputs `O`, collects its writes into atomic batches, and tracks its storage requests.
 ///
-/// A deferred action `D` is released only once all writes before it are durable. Each read has a purpose `P`, which is
-/// returned with its result.
+/// A deferred action `D` is released only once all writes before it are durable. Each read has a purpose `P`,
+/// which is returned with its result.
 #[derive(Clone, Debug)]
 pub struct Outbox<O, D, P> {
     boot: BootId,

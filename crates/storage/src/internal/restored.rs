@@ -1,7 +1,7 @@
 //! The metadata entries that mark storage as restored from a backup.
 //!
-//! The first is one byte during the restore, then the original store ID with a checksum, and empty once a node has handled it.
-//! The second is the backup's cluster ID with a checksum, if the backup names one.
+//! The first is one byte during the restore, then the original store ID with a checksum, and empty once a
+//! node has handled it. The second is the backup's cluster ID with a checksum, if the backup names one.
 
 use bytes::Bytes;
 #[cfg(feature = "driver")]
@@ -20,8 +20,8 @@ const STATE_MOVED: StateName = StateName(0xff03);
 
 /// Renames the IDs by which nodes recognize their cluster, if a backup is started under another cluster ID.
 ///
-/// All nodes that are restored together rename alike. Without this, a staging cluster that was seeded from production's
-/// backups would share those IDs with production, which would then admit staging's backups.
+/// All nodes that are restored together rename alike. Without this, a staging cluster that was seeded from
+/// production's backups would share those IDs with production, which would then admit staging's backups.
 #[derive(Clone, Copy)]
 pub struct Rename(u64);
 
@@ -60,7 +60,8 @@ pub fn start_in(states: &mut Vec<(StateName, Bytes)>, cluster: ClusterId) {
     }
 }
 
-/// Returns the ID of the store that was backed up, if the storage is restored and no node has handled that yet.
+/// Returns the ID of the store that was backed up, if the storage is restored and no node has handled that
+/// yet.
 pub fn source(states: &[(StateName, Bytes)]) -> Result<Option<StoreId>, StorageError> {
     let entry = states.iter().find(|(name, value)| *name == STATE_RESTORED && !value.is_empty());
     let Some((_, stored)) = entry else { return Ok(None) };

@@ -32,8 +32,8 @@ impl Cell {
     }
 }
 
-/// The endless, increasing indexes of the coded symbols that an item maps to: 0, and then each i with a probability of
-/// 1/(1 + i/2) (section 4.2 of the paper).
+/// The endless, increasing indexes of the coded symbols that an item maps to: 0, and then each i with a
+/// probability of 1/(1 + i/2) (section 4.2 of the paper).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Places {
     next: u64,
@@ -56,8 +56,8 @@ impl Iterator for Places {
     fn next(&mut self) -> Option<u64> {
         let place = self.next;
         self.state = self.state.wrapping_add(GOLDEN);
-        // A 53-bit number in (0, 1]. Only square roots and divisions follow, which give identical results on all
-        // machines.
+        // A 53-bit number in (0, 1]. Only square roots and divisions follow, which give identical results on
+        // all machines.
         let unit = ((splitmix(self.state) >> 11) + 1) as f64 / (1_u64 << 53) as f64;
         let gap = (place as f64 + 1.5) * (1.0 / unit.sqrt() - 1.0);
         self.next = place.saturating_add((gap.ceil() as u64).max(1));

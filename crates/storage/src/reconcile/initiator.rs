@@ -19,10 +19,11 @@ pub struct Found {
 }
 
 impl Found {
-    /// Removes up to 1,000 items from `theirs` and encodes a request for them. Returns `None` when none remain.
+    /// Removes up to 1,000 items from `theirs` and encodes a request for them. Returns `None` when none
+    /// remain.
     ///
-    /// The peer decodes it with [`Responder::requested`](super::Responder::requested). Items are sent as 4-byte
-    /// prefixes, so a few extra ones may match.
+    /// The peer decodes it with [`Responder::requested`](super::Responder::requested). Items are sent as
+    /// 4-byte prefixes, so a few extra ones may match.
     pub fn next_request(&mut self) -> Option<Vec<u8>> {
         if self.theirs.is_empty() {
             return None;

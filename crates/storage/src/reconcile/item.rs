@@ -18,8 +18,8 @@ impl Secret {
 
     /// Hashes one version of a key into an item, with one SipHash-1-3.
     ///
-    /// `position` is the key's position on the hash ring, which groups nearby differences. `version` must differ
-    /// between versions of the key; a record digest works.
+    /// `position` is the key's position on the hash ring, which groups nearby differences. `version` must
+    /// differ between versions of the key; a record digest works.
     pub fn item(&self, position: u64, key: &[u8], version: u128) -> Item {
         let mut hasher = self.hasher();
         hasher.write(&version.to_le_bytes());
@@ -70,7 +70,8 @@ impl Symbol {
         (self.0 >> 32) as u32
     }
 
-    /// The checksum that shows a coded symbol to hold a single item. It is nonlinear, or a sum of several would pass.
+    /// The checksum that shows a coded symbol to hold a single item. It is nonlinear, or a sum of several
+    /// would pass.
     pub(super) const fn check(self) -> u32 {
         (splitmix(self.0) >> 32) as u32
     }

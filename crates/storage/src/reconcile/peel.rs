@@ -3,7 +3,8 @@ use std::collections::BTreeSet;
 use super::cells::{Cell, Places};
 use super::{ReconcileError, Steps, Symbol};
 
-/// The peeling decoder: recovers the items that only one side has from the difference of two series of coded symbols.
+/// The peeling decoder: recovers the items that only one side has from the difference of two series of coded
+/// symbols.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peel {
     /// The difference of both sides' symbols, followed by the peer's symbols that are not subtracted yet.
@@ -76,7 +77,8 @@ impl Peel {
         Ok(false)
     }
 
-    /// Whether all differences are decoded. Each item maps to the first symbol, so that is empty exactly then.
+    /// Whether all differences are decoded. Each item maps to the first symbol, so that is empty exactly
+    /// then.
     pub(super) fn is_whole(&self) -> bool {
         self.cells.first().is_some_and(|cell| cell.is_empty())
     }

@@ -4,8 +4,8 @@ use super::cells::Cell;
 
 /// Estimates the number of differences from four bits for each of a few coded symbols.
 ///
-/// With d differences, the symbol of index i is equal on both sides with a probability of about exp(-2d/i). The share
-/// of equal symbols at increasing indexes therefore gives d.
+/// With d differences, the symbol of index i is equal on both sides with a probability of about exp(-2d/i).
+/// The share of equal symbols at increasing indexes therefore gives d.
 pub(super) struct Probe;
 
 /// The number of symbols sampled per level.
@@ -31,8 +31,8 @@ impl Probe {
         Self::places(symbols).count() == 2 * marks
     }
 
-    /// The maximum-likelihood number of differences, within about 10% and at least one. `None` if there are too many
-    /// for this number of symbols.
+    /// The maximum-likelihood number of differences, within about 10% and at least one. `None` if there are
+    /// too many for this number of symbols.
     pub(super) fn estimate(ours: &[Cell], theirs: &[u8], symbols: usize) -> Option<u64> {
         // Counts the equal symbols per level. A level's indexes are so close that one represents them all.
         let mut levels: Vec<(f64, f64, f64)> = Vec::new();

@@ -46,8 +46,8 @@ impl Responder {
     ///
     /// # Errors
     ///
-    /// Fails if the message is invalid, or if the peer has requested more than four times the symbols and items that a
-    /// session can need. Drop the session then.
+    /// Fails if the message is invalid, or if the peer has requested more than four times the symbols and
+    /// items that a session can need. Drop the session then.
     pub fn handle<K>(&mut self, ours: &Summary<K>, message: &[u8]) -> Result<(), ReconcileError> {
         self.telling = match Message::decode(message)? {
             Message::Hello { secret, .. } if secret != ours.secret.id() => {
@@ -91,7 +91,8 @@ impl Responder {
         Ok(())
     }
 
-    /// Returns the next reply, or `None` if there is none or the budget ran out (see [`is_busy`](Self::is_busy)).
+    /// Returns the next reply, or `None` if there is none or the budget ran out (see
+    /// [`is_busy`](Self::is_busy)).
     pub fn reply<K>(&mut self, ours: &Summary<K>, steps: &mut Steps) -> Option<Vec<u8>> {
         let reply = self.next(ours, steps);
         self.silent = if reply.is_none() && self.is_busy() { self.silent + 1 } else { 0 };

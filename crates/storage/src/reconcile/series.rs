@@ -3,9 +3,9 @@ use std::sync::Arc;
 use super::cells::{Cell, Places};
 use super::{Steps, Summary, Symbol};
 
-/// One side's coded symbols in a session. It starts with a snapshot of the maintained ones. If those are too few, it
-/// computes as many as the session can need, in a single pass over the items. With two passes, a concurrent change
-/// would be in only some symbols, which could then not be decoded.
+/// One side's coded symbols in a session. It starts with a snapshot of the maintained ones. If those are too
+/// few, it computes as many as the session can need, in a single pass over the items. With two passes, a
+/// concurrent change would be in only some symbols, which could then not be decoded.
 #[derive(Clone, Debug)]
 pub(super) struct Series {
     cells: Arc<Vec<Cell>>,

@@ -1,7 +1,7 @@
 /// A work budget that keeps each call short. Later calls resume the remaining work.
 ///
-/// One step processes one coded symbol, in roughly 20 ns. Decoding or encoding an item costs [`Steps::ITEM`]. A call
-/// exceeds its budget by at most one message's work.
+/// One step processes one coded symbol, in roughly 20 ns. Decoding or encoding an item costs [`Steps::ITEM`].
+/// A call exceeds its budget by at most one message's work.
 #[doc(alias = "budget")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Steps {

@@ -10,7 +10,8 @@ use super::{Item, Secret, Symbol};
 
 /// An incrementally updated sketch of a replica's items (a rateless invertible Bloom lookup table).
 ///
-/// `K` maps an item back to its key: it is the key itself or a handle. The [module page](super) has an example.
+/// `K` maps an item back to its key: it is the key itself or a handle. The [module page](super) has an
+/// example.
 #[doc(alias("IBLT", "set reconciliation", "Merkle tree"))]
 #[derive(Clone)]
 pub struct Summary<K> {
@@ -59,8 +60,8 @@ impl<K> Summary<K> {
         Self::with_symbols(secret, Self::SYMBOLS)
     }
 
-    /// Creates an empty summary, with `symbols` clamped between [`Summary::SYMBOLS_MIN`] and [`Summary::SYMBOLS_MAX`].
-    /// A session that needs more computes them from all items.
+    /// Creates an empty summary, with `symbols` clamped between [`Summary::SYMBOLS_MIN`] and
+    /// [`Summary::SYMBOLS_MAX`]. A session that needs more computes them from all items.
     pub fn with_symbols(secret: Secret, symbols: usize) -> Self {
         let symbols = symbols.clamp(Self::SYMBOLS_MIN, Self::SYMBOLS_MAX);
         Self {
@@ -80,8 +81,8 @@ impl<K> Summary<K> {
         true
     }
 
-    /// Removes an item and returns its key, or `None` if it is absent. Pass the same key and version that were
-    /// inserted.
+    /// Removes an item and returns its key, or `None` if it is absent. Pass the same key and version that
+    /// were inserted.
     pub fn remove(&mut self, item: Item) -> Option<K> {
         let key = self.index.remove(&item.symbol)?;
         self.ranges[item.symbol.range()].take(item);
@@ -120,7 +121,8 @@ impl<K> Summary<K> {
         self.index.is_empty()
     }
 
-    /// An order-independent hash of all items. Different sets have different fingerprints, barring a collision.
+    /// An order-independent hash of all items. Different sets have different fingerprints, barring a
+    /// collision.
     pub fn fingerprint(&self) -> u128 {
         self.ranges.iter().fold(0, |sum, range| sum.wrapping_add(range.fingerprint))
     }

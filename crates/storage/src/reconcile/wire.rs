@@ -13,7 +13,8 @@ pub(super) enum Message {
     Same,
     /// The responder has another secret.
     OtherSecret,
-    /// The sets differ. Carries the responder's item count, and marks of some of its first `symbols` coded symbols.
+    /// The sets differ. Carries the responder's item count, and marks of some of its first `symbols` coded
+    /// symbols.
     Probe { symbols: u32, count: u64, marks: Vec<u8> },
     /// Asks for the coded symbols `from..to`.
     Want { from: u32, to: u32 },

@@ -12,11 +12,11 @@ use crate::{Key, KeyspaceId, Recovered, Scanned, StateName, Storage, StorageErro
 
 /// Volatile storage for tests, caches, and clusters that rely on their other replicas for durability.
 ///
-/// A restarted node has a new [`StoreId`], so it counts as wiped and needs state transfer before it votes. Each record
-/// has about 200 bytes of overhead.
+/// A restarted node has a new [`StoreId`], so it counts as wiped and needs state transfer before it votes.
+/// Each record has about 200 bytes of overhead.
 ///
-/// Until it is deleted, a causal key keeps 24 bytes for each store ID that wrote it, in its record, contexts and
-/// session tokens. A key written between each of 300 restarts grows by about 7 kB.
+/// Until it is deleted, a causal key keeps 24 bytes for each store ID that wrote it, in its record, contexts
+/// and session tokens. A key written between each of 300 restarts grows by about 7 kB.
 #[derive(Clone, Debug)]
 pub struct MemoryStorage {
     store: StoreId,

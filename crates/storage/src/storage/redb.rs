@@ -23,28 +23,30 @@ use crate::{Key, KeyspaceId, Recovered, Scanned, Storage, StorageError, Write};
 
 /// Durable storage in a [`redb`] file. Requires Rust 1.90.
 ///
-/// Each batch is one transaction, unless you turn on the [journal](RedbOptions::journal). A sync makes all earlier batches
-/// durable with one or two `fdatasync` calls. The file is 1.5 to 4 times the size of the records. redb also keeps a
-/// [cache](RedbOptions::cache_bytes) of up to 1 GiB.
+/// Each batch is one transaction, unless you turn on the [journal](RedbOptions::journal). A sync makes all
+/// earlier batches durable with one or two `fdatasync` calls. The file is 1.5 to 4 times the size of the
+/// records. redb also keeps a [cache](RedbOptions::cache_bytes) of up to 1 GiB.
 ///
 /// # Disk space
 ///
-/// The file is compacted when it is over three times the size of the records plus 2 MiB, and a third of the data has
-/// been removed since the last time. Up to 8 MiB of records are compacted in place, in one call. More are copied to
-/// `<path>.compacting`, which then replaces the file. Each sync copies 256 KiB, and each
-/// [health check](Storage::check_health) 8 MiB. If the copy fails, as on a full disk, it is deleted and a warning is
-/// logged. Opening compacts an oversized file in place.
+/// The file is compacted when it is over three times the size of the records plus 2 MiB, and a third of the
+/// data has been removed since the last time. Up to 8 MiB of records are compacted in place, in one call.
+/// More are copied to `<path>.compacting`, which then replaces the file. Each sync copies 256 KiB, and each
+/// [health check](Storage::check_health) 8 MiB. If the copy fails, as on a full disk, it is deleted and a
+/// warning is logged. Opening compacts an oversized file in place.
 ///
 /// # Corruption
 ///
-/// Opening reads the whole file and verifies its page checksums. Each page that is read from the file later is verified
-/// too, which takes 2 MiB of memory per GiB. One flipped bit in such a page is corrected and logged as an error. Other
-/// damage is [`StorageError::Damaged`], which stops the node.
+/// Opening reads the whole file and verifies its page checksums. Each page that is read from the file later
+/// is verified too, which takes 2 MiB of memory per GiB. One flipped bit in such a page is corrected and
+/// logged as an error. Other damage is [`StorageError::Damaged`], which stops the node.
 ///
-/// After a crash between a sync and the next health check, corruption in that commit looks like an unfinished sync, and
-/// the commit is rolled back. The repair after a crash and the rollback of a commit are logged as warnings.
+/// After a crash between a sync and the next health check, corruption in that commit looks like an unfinished
+/// sync, and the commit is rolled back. The repair after a crash and the rollback of a commit are logged as
+/// warnings.
 ///
-/// redb panics on some corrupt pages. Each call reports that as [`StorageError::Damaged`], unless panics abort.
+/// redb panics on some corrupt pages. Each call reports that as [`StorageError::Damaged`], unless panics
+/// abort.
 ///
 /// ```
 /// # let directory = tempfile::tempdir()?;
@@ -80,8 +82,9 @@ impl Default for RedbOptions {
 impl RedbOptions {
     /// Sets the memory for redb's page cache, in bytes. Default: 1 GiB. Any value is valid.
     ///
-    /// The cache fills as pages are read, and opening reads all of them. A smaller one costs more reads from the
-    /// operating system. During a [compaction](Redb#disk-space), the new file has a second cache of this size.
+    /// The cache fills as pages are read, and opening reads all of them. A smaller one costs more reads from
+    /// the operating system. During a [compaction](Redb#disk-space), the new file has a second cache of this
+    /// size.
     #[doc(alias("cache size", "memory"))]
     #[must_use]
     pub fn cache_bytes(mut self, bytes: usize) -> Self {
@@ -91,16 +94,19 @@ impl RedbOptions {
 
     /// Sets whether writes go through a journal, which makes many small writes faster. Default: `false`.
     ///
-    /// A sync then appends its records to one table of the file, instead of rewriting a page for each record. Those records
-    /// are as durable as without a journal. Later calls move them to the main table: a busy sync moves twice as much as it
-    /// writes, and a health check up to 512 records.
+    /// A sync then appends its records to one table of the file, instead of rewriting a page for each record.
+    /// Those records are as durable as without a journal. Later calls move them to the main table: a busy
+    /// sync moves twice as much as it writes, and a health check up to 512 records.
     ///
-    /// - The journal holds up to about 16 MiB or 65,000 records. That takes up to 25 MiB of memory, and adds up to about
-    ///   40 MiB to the file. Each record is written twice, so records of many kilobytes gain nothing.
-    /// - Dropping the storage moves all records to the main table, and so does opening the file without a journal. That can
-    ///   write a page for each record. If the disk lacks the space, the drop keeps the journal, and such an open fails.
+    /// - The journal holds up to about 16 MiB or 65,000 records. That takes up to 25 MiB of memory, and adds
+    ///   up to about 40 MiB to the file. Each record is written twice, so records of many kilobytes gain
+    ///   nothing.
+    /// - Dropping the storage moves all records to the main table, and so does opening the file without a
+    ///   journal. That can write a page for each record. If the disk lacks the space, the drop keeps the
+    ///   journal, and such an open fails.
     /// - Releases up to 0.1.3 refuse a file that still has a journal, as after a crash.
-    /// - A corrupt page that a sync meets is [`StorageError::Failed`], because the outcome of that sync is unknown.
+    /// - A corrupt page that a sync meets is [`StorageError::Failed`], because the outcome of that sync is
+    ///   unknown.
     ///
     /// ```
     /// use quorate_storage::{Redb, RedbOptions};
@@ -119,12 +125,14 @@ impl RedbOptions {
 }
 
 impl Redb {
-    /// Opens the file, or creates it with a random store ID. An empty file is new storage, which peers treat as wiped.
+    /// Opens the file, or creates it with a random store ID. An empty file is new storage, which peers treat
+    /// as wiped.
     ///
-    /// A new file is built as `<path>.creating` and then renamed, so a crash during the first start does not spoil the next one.
+    /// A new file is built as `<path>.creating` and then renamed, so a crash during the first start does not
+    /// spoil the next one.
     ///
-    /// On Unix, only the owner can read a new file. The file can be renamed while it is open. If it is deleted, syncs
-    /// fail, and an idle node stops within a few seconds.
+    /// On Unix, only the owner can read a new file. The file can be renamed while it is open. If it is
+    /// deleted, syncs fail, and an idle node stops within a few seconds.
     ///
     /// # Errors
     ///
@@ -146,10 +154,11 @@ impl Redb {
         engine.map(|engine| Self(Mutex::new(engine))).map_err(|error| at_path(error, path))
     }
 
-    /// Uses an open database, which must hold no other data. The deletion of its file goes unnoticed, and it is
-    /// [compacted](Self#disk-space) only while it holds at most 8 MiB of records.
+    /// Uses an open database, which must hold no other data. The deletion of its file goes unnoticed, and it
+    /// is [compacted](Self#disk-space) only while it holds at most 8 MiB of records.
     ///
-    /// Superseded by [`open_with`](Self::open_with). Here the pages are verified only by this call, so later damage can hide a record.
+    /// Superseded by [`open_with`](Self::open_with). Here the pages are verified only by this call, so later
+    /// damage can hide a record.
     ///
     /// # Errors
     ///

@@ -1,5 +1,5 @@
-//! Runs a single-leader or multi-leader core in the simulator. A crash loses unsynced writes, and messages pass through
-//! the wire format.
+//! Runs a single-leader or multi-leader core in the simulator. A crash loses unsynced writes, and messages
+//! pass through the wire format.
 #![allow(dead_code, reason = "each test file uses a part")]
 
 use std::cell::RefCell;

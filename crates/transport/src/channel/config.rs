@@ -13,8 +13,8 @@ use crate::BODY_MAX_LEAST;
 
 /// The settings of a [`ChannelTransport`](super::ChannelTransport). The limits may differ between nodes.
 ///
-/// With the `serde` feature, it loads from any serde format. Only `cluster`, as hexadecimal text, and `node` are
-/// required. Durations are text such as `"250ms"`, and an unknown field is an error.
+/// With the `serde` feature, it loads from any serde format. Only `cluster`, as hexadecimal text, and `node`
+/// are required. Durations are text such as `"250ms"`, and an unknown field is an error.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(deny_unknown_fields))]
 #[non_exhaustive]
@@ -23,24 +23,25 @@ pub struct Config {
     pub cluster: ClusterId,
     /// This node's ID. Two running processes with one ID keep breaking each other's connections.
     pub node: NodeId,
-    /// The process incarnation, which must be new at each start. Set it in deterministic tests. Default: random.
-    /// serde neither loads nor saves it.
+    /// The process incarnation, which must be new at each start. Set it in deterministic tests. Default:
+    /// random. serde neither loads nor saves it.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub boot: Option<BootId>,
     /// The nodes to connect to, on a channel that routes by node ID. The local node is ignored.
     #[cfg_attr(feature = "serde", serde(default))]
     pub peers: BTreeSet<NodeId>,
-    /// How many peers a node may have before it ignores unlisted nodes. As many clients are allowed besides. Default: 1,024.
+    /// How many peers a node may have before it ignores unlisted nodes. As many clients are allowed besides.
+    /// Default: 1,024.
     #[cfg_attr(feature = "serde", serde(default = "default::peers_max"))]
     pub peers_max: usize,
-    /// The longest time until a silent peer is reported as lost, from 6 ms to one hour. Keep it well above the round-trip
-    /// time under load. Default: 3 s.
+    /// The longest time until a silent peer is reported as lost, from 6 ms to one hour. Keep it well above
+    /// the round-trip time under load. Default: 3 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     #[cfg_attr(feature = "serde", serde(default = "default::loss_timeout"))]
     pub loss_timeout: Duration,
-    /// The largest frame in bytes, from 256 to 1 MiB. It must fit the channel's message limit, because queued messages
-    /// fill a frame up to this size. Smaller frames let urgent lanes overtake sooner. A channel that routes by address needs
-    /// at least 1,024. Default: 64 KiB.
+    /// The largest frame in bytes, from 256 to 1 MiB. It must fit the channel's message limit, because queued
+    /// messages fill a frame up to this size. Smaller frames let urgent lanes overtake sooner. A channel that
+    /// routes by address needs at least 1,024. Default: 64 KiB.
     #[cfg_attr(feature = "serde", serde(default = "default::frame_bytes_max"))]
     pub frame_bytes_max: usize,
     /// The largest body in bytes, from 1 MiB to 1 GiB. Default: 4 MiB.
@@ -49,12 +50,13 @@ pub struct Config {
     /// Maximum queued messages per peer and lane, at least 1. Default: 4,096.
     #[cfg_attr(feature = "serde", serde(default = "default::queue_messages"))]
     pub queue_messages: usize,
-    /// Maximum queued body bytes per peer and lane. An empty queue accepts one larger message. Queued responses are
-    /// counted separately, and requests are refused as overloaded while they exceed this limit. Default: 16 MiB.
+    /// Maximum queued body bytes per peer and lane. An empty queue accepts one larger message. Queued
+    /// responses are counted separately, and requests are refused as overloaded while they exceed this limit.
+    /// Default: 16 MiB.
     #[cfg_attr(feature = "serde", serde(default = "default::queue_bytes"))]
     pub queue_bytes: usize,
-    /// Maximum concurrent incoming calls per protocol, at least 1. Outgoing calls are limited to 4,096 per peer.
-    /// Default: 1,024.
+    /// Maximum concurrent incoming calls per protocol, at least 1. Outgoing calls are limited to 4,096 per
+    /// peer. Default: 1,024.
     #[cfg_attr(feature = "serde", serde(default = "default::calls_max"))]
     pub calls_max: usize,
 }

@@ -52,7 +52,8 @@ fn parse(address: &str) -> Result<NodeId, AddressError> {
     }
 }
 
-/// Asks which node is at an address. It asks as often as a handshake pings, because the node may just be starting.
+/// Asks which node is at an address. It asks as often as a handshake pings, because the node may just be
+/// starting.
 async fn inquire(local: &Node, mailbox: &Mailbox, address: &str) -> Result<NodeId, AddressError> {
     if *mailbox.address == *address {
         return Ok(local.context.local.node);
@@ -61,7 +62,8 @@ async fn inquire(local: &Node, mailbox: &Mailbox, address: &str) -> Result<NodeI
         return Err(AddressError::Closed);
     }
     let limit = local.context.config.loss_timeout;
-    // A client can have any node send an answer here, by giving this address as its own. It cannot know the nonce.
+    // A client can have any node send an answer here, by giving this address as its own. It cannot know the
+    // nonce.
     let nonce = getrandom::u64()
         .map_err(|error| AddressError::unreachable(address, format!("cannot generate a nonce: {error}")))?;
     let mut identities = local.identities.subscribe();

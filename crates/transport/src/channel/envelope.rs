@@ -1,4 +1,5 @@
-//! The envelope of a channel that routes by address. The [design page](crate::manual::design) gives the layout.
+//! The envelope of a channel that routes by address. The [design page](crate::manual::design) gives the
+//! layout.
 
 use std::sync::Arc;
 

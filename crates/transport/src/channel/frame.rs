@@ -227,8 +227,8 @@ impl End {
 }
 
 impl Fragment {
-    /// The first message of a connection, whose body is the highest version that the sender reads. A node that reads only
-    /// version 1 has no handler for its protocol, and so ignores it.
+    /// The first message of a connection, whose body is the highest version that the sender reads. A node
+    /// that reads only version 1 has no handler for its protocol, and so ignores it.
     pub(super) fn greeting() -> Self {
         let head = Head { protocol: GREETING, ..Head::of_call(Kind::Message, 0) };
         let payload = Bytes::from_static(&[VERSION_BATCH]);

@@ -12,43 +12,46 @@ use crate::Access;
 
 /// The sending half of a message channel that routes by address, such as a subject, a topic or a URL.
 ///
-/// [`ChannelTransport::start_at`](super::ChannelTransport::start_at) takes it. The [module](super) has an example.
+/// [`ChannelTransport::start_at`](super::ChannelTransport::start_at) takes it. The [module](super) has an
+/// example.
 #[async_trait]
 pub trait Publisher: Send + Sync + 'static {
-    /// Sends a frame to the [`Receiver`] at an address. It may wait for room or for an acknowledgement, and may succeed
-    /// if no node is there.
+    /// Sends a frame to the [`Receiver`] at an address. It may wait for room or for an acknowledgement, and
+    /// may succeed if no node is there.
     ///
     /// The frames of one connection are sent one at a time. The future is dropped if it outlasts
     /// [`Config::loss_timeout`](super::Config::loss_timeout).
     ///
-    /// Each peer and client chooses the address for its answers. Confine `address` to the cluster's part of the channel,
-    /// for example with a prefix.
+    /// Each peer and client chooses the address for its answers. Confine `address` to the cluster's part of
+    /// the channel, for example with a prefix.
     ///
     /// # Errors
     ///
-    /// An error is logged and ends the connection to that node. The transport [reconnects](super#failures) at once.
+    /// An error is logged and ends the connection to that node. The transport [reconnects](super#failures) at
+    /// once.
     async fn publish(&self, address: &str, frame: Bytes) -> Result<(), Box<dyn Error + Send + Sync>>;
 }
 
 /// The sending half of a message channel that routes by node ID.
 ///
-/// [`ChannelTransport::start`](super::ChannelTransport::start) takes it. Each node's ID must be known in advance. Where
-/// IDs are generated, as `quorate::cluster::Cluster` does, implement [`Publisher`] instead.
+/// [`ChannelTransport::start`](super::ChannelTransport::start) takes it. Each node's ID must be known in
+/// advance. Where IDs are generated, as `quorate::cluster::Cluster` does, implement [`Publisher`] instead.
 ///
 /// # Frame size
 ///
-/// Set [`Config::frame_bytes_max`](super::Config::frame_bytes_max) to at most the channel's message limit. Once the sends to
-/// a peer have taken 10 ms without a pause, the transport sends a probe of that size. Messages share frames only after the
-/// peer has confirmed a probe. If the channel refuses, drops or truncates the probe, no message is lost and a warning is
-/// logged. The probe is repeated after one `loss_timeout`, and each further wait is eight times as long. Each new
-/// connection needs its own confirmation.
+/// Set [`Config::frame_bytes_max`](super::Config::frame_bytes_max) to at most the channel's message limit.
+/// Once the sends to a peer have taken 10 ms without a pause, the transport sends a probe of that size.
+/// Messages share frames only after the peer has confirmed a probe. If the channel refuses, drops or
+/// truncates the probe, no message is lost and a warning is logged. The probe is repeated after one
+/// `loss_timeout`, and each further wait is eight times as long. Each new connection needs its own
+/// confirmation.
 ///
-/// A probe does end the connection if the channel resets itself on a frame of that size, or needs nearly `loss_timeout`
-/// or longer to carry it. Lower `frame_bytes_max` for such a channel.
+/// A probe does end the connection if the channel resets itself on a frame of that size, or needs nearly
+/// `loss_timeout` or longer to carry it. Lower `frame_bytes_max` for such a channel.
 #[async_trait]
 pub trait Sender: Send + Sync + 'static {
-    /// Sends a frame to the [`Receiver`] of a node. It may wait for room or for an acknowledgement, and may succeed if the
-    /// node is not running.
+    /// Sends a frame to the [`Receiver`] of a node. It may wait for room or for an acknowledgement, and may
+    /// succeed if the node is not running.
     ///
     /// Frames for one node are sent one at a time. The future is dropped if it outlasts
     /// [`Config::loss_timeout`](super::Config::loss_timeout).
@@ -63,15 +66,15 @@ pub trait Sender: Send + Sync + 'static {
 /// The receiving half of a message channel.
 #[async_trait]
 pub trait Receiver: Send + 'static {
-    /// Waits for the next frame for this node. `None` closes the transport permanently, so wait through a temporary outage.
-    /// The future is dropped only when the transport is.
+    /// Waits for the next frame for this node. `None` closes the transport permanently, so wait through a
+    /// temporary outage. The future is dropped only when the transport is.
     async fn receive(&mut self) -> Option<Bytes>;
 
-    /// Returns the access level of the frame that [`receive`](Self::receive) has just returned. The default is
-    /// [`Access::Member`].
+    /// Returns the access level of the frame that [`receive`](Self::receive) has just returned. The default
+    /// is [`Access::Member`].
     ///
-    /// Take the level from something that the channel has authenticated, such as a topic that only members may publish
-    /// to. A sender below `Member` is a [client](super#clients).
+    /// Take the level from something that the channel has authenticated, such as a topic that only members
+    /// may publish to. A sender below `Member` is a [client](super#clients).
     ///
     /// ```
     /// use bytes::Bytes;

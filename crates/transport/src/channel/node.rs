@@ -40,8 +40,9 @@ pub(super) struct Node {
 struct Table {
     peers: BTreeMap<NodeId, Peer>,
     suspended: Suspended,
-    /// The probe backoff of peers that were dropped with an unconfirmed probe, at most `peers_max` of them. If the probe
-    /// has reset the channel, a peer that returned without its backoff would be probed and lost again without end.
+    /// The probe backoff of peers that were dropped with an unconfirmed probe, at most `peers_max` of them.
+    /// If the probe has reset the channel, a peer that returned without its backoff would be probed and lost
+    /// again without end.
     backoffs: BTreeMap<NodeId, Prober>,
 }
 
@@ -218,7 +219,8 @@ impl Node {
         Ok(())
     }
 
-    /// Finds or adds the peer that has sent a frame. Of two senders with one ID, that with the higher access level keeps it.
+    /// Finds or adds the peer that has sent a frame. Of two senders with one ID, that with the higher access
+    /// level keeps it.
     fn admit<'a>(
         self: &Arc<Self>,
         table: &'a mut Table,
@@ -235,7 +237,8 @@ impl Node {
         }
         // The old connection of a removed peer must not bring it back.
         if header.to.epoch != 0 && header.to.boot == self.context.local.boot {
-            // A peer of a lower level may have given this sender's address as its own, to direct answers there.
+            // A peer of a lower level may have given this sender's address as its own, to direct answers
+            // there.
             table.peers.remove(&node);
             return Ok(None);
         }
@@ -267,7 +270,8 @@ impl Node {
         table.peers.entry(node).or_insert(peer)
     }
 
-    /// Runs a handler in its own task, which the connection aborts if the call is cancelled or the peer is lost.
+    /// Runs a handler in its own task, which the connection aborts if the call is cancelled or the peer is
+    /// lost.
     fn answer(self: &Arc<Self>, peer: &mut Peer, from: NodeIdentity, id: u64, call: Incoming) {
         let node = self.clone();
         let epoch = peer.epoch();

@@ -75,7 +75,8 @@ impl Outbox {
         Some(packet)
     }
 
-    /// Takes the next fragment of at most `len_max` bytes. Skips expired packets, and those that `start` refuses.
+    /// Takes the next fragment of at most `len_max` bytes. Skips expired packets, and those that `start`
+    /// refuses.
     pub(super) fn next(
         &mut self,
         lane: Lane,

@@ -1,7 +1,8 @@
 //! The handshake and failure detection for one peer.
 //!
-//! A connection is a pair of [`End`]s. A node accepts the peer's end only from a frame that names its own current end,
-//! and takes a new epoch whenever it drops a connection. No frame of an old connection is therefore accepted again.
+//! A connection is a pair of [`End`]s. A node accepts the peer's end only from a frame that names its own
+//! current end, and takes a new epoch whenever it drops a connection. No frame of an old connection is
+//! therefore accepted again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -65,15 +66,16 @@ pub(super) struct Peer {
     node: NodeId,
     /// The address with which the peer was added. A channel that routes by ID ignores it.
     address: Arc<str>,
-    /// The return address of the peer's latest frame. It counts until the connection ends, because the peer may have moved.
+    /// The return address of the peer's latest frame. It counts until the connection ends, because the peer
+    /// may have moved.
     reply_to: Option<Arc<str>>,
     local: End,
     /// Ticks since the last frame of the connection, or since the handshake began.
     silence: u32,
     /// The end to ping next.
     ping: Option<End>,
-    /// Set from a broken connection or a failed send until the peer has acknowledged data on a new connection. A channel
-    /// that carries only handshakes therefore does not restart the backoff.
+    /// Set from a broken connection or a failed send until the peer has acknowledged data on a new
+    /// connection. A channel that carries only handshakes therefore does not restart the backoff.
     retries: Option<Retries>,
     /// Whether the last frame was a ping.
     has_pinged: bool,
@@ -186,7 +188,8 @@ impl Peer {
         self.prober.record_disconnect();
     }
 
-    /// After the first failure, new messages wait for a handshake that starts at once. After a further one, they are refused.
+    /// After the first failure, new messages wait for a handshake that starts at once. After a further one,
+    /// they are refused.
     pub(super) fn record_failed_send(&mut self, error: String) {
         self.last_error = Some(error);
         if self.retries.is_none() && !self.is_lost() {
@@ -288,7 +291,8 @@ impl Peer {
             _ => {}
         }
         self.reply_to.clone_from(&origin.reply_to);
-        // A frame that does not name this node's current end may be a replay. The ping tells its sender that end.
+        // A frame that does not name this node's current end may be a replay. The ping tells its sender that
+        // end.
         if header.to != self.local {
             self.ping = Some(header.from);
             return None;

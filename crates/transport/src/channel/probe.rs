@@ -1,7 +1,7 @@
 //! Finds out whether the channel carries a frame of `frame_bytes_max` to a peer, before messages share one.
 //!
-//! A [`Sender`](super::Sender) may have a lower size limit that each single message fits. A probe is padding outside the
-//! connection's sequence, so no message is lost if the channel refuses, drops or truncates it.
+//! A [`Sender`](super::Sender) may have a lower size limit that each single message fits. A probe is padding
+//! outside the connection's sequence, so no message is lost if the channel refuses, drops or truncates it.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use super::peer::TICKS_PER_TIMEOUT;
 
 /// Whether and when to probe one peer.
 ///
-/// The backoff outlasts a connection, because a probe can be what ends that connection. A confirmation does not, because
-/// a lower size limit can be what ends it.
+/// The backoff outlasts a connection, because a probe can be what ends that connection. A confirmation does
+/// not, because a lower size limit can be what ends it.
 #[derive(Default)]
 pub(super) struct Prober {
     /// Whether the channel must carry full frames, so that it needs no probe.

@@ -16,8 +16,8 @@ use super::node::Node;
 use super::peer::{Origin, TICKS_PER_TIMEOUT};
 use crate::Access;
 
-/// Reads frames and sends heartbeats until the channel ends. They share a task, so that a handler that blocks the
-/// reader does not make the peers look silent.
+/// Reads frames and sends heartbeats until the channel ends. They share a task, so that a handler that blocks
+/// the reader does not make the peers look silent.
 pub(super) async fn run(local: Arc<Node>, mut receiver: impl Receiver) {
     let node = local.context.local.node;
     let mut reader = Reader { local: local.clone(), to_members: JoinSet::new(), to_clients: JoinSet::new() };
@@ -50,7 +50,8 @@ pub(super) async fn run(local: Arc<Node>, mut receiver: impl Receiver) {
 
 struct Reader {
     local: Arc<Node>,
-    /// The answers to inquiries that are being sent. Clients have their own limit, so they cannot keep members out.
+    /// The answers to inquiries that are being sent. Clients have their own limit, so they cannot keep
+    /// members out.
     to_members: JoinSet<()>,
     to_clients: JoinSet<()>,
 }

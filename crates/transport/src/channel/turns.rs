@@ -7,7 +7,8 @@ use crate::Lane;
 pub(super) struct Turns([u8; 3]);
 
 impl Turns {
-    /// The order in which the lanes fill the next frame: by priority, except that an overdue lane comes first.
+    /// The order in which the lanes fill the next frame: by priority, except that an overdue lane comes
+    /// first.
     pub(super) fn order(&self) -> [Lane; 3] {
         let mut order = Lane::ALL;
         if let Some(overdue) = self.0.iter().position(|waited| *waited >= WAITS_MAX) {

@@ -14,7 +14,8 @@ use super::{Codec, CodecError};
 ///
 /// The encoding is byte-compatible with bincode 1 and wincode.
 ///
-/// For a value that is stored, use [`encode_complete`](Self::encode_complete), which refuses one with a skipped field.
+/// For a value that is stored, use [`encode_complete`](Self::encode_complete), which refuses one with a
+/// skipped field.
 ///
 /// ```
 /// use quorate_transport::codec::{Bincode, Codec};
@@ -24,8 +25,8 @@ use super::{Codec, CodecError};
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct Bincode {
-    /// Maximum encoded size in bytes, for encoding and decoding. Capped at [`LIMIT_MAX`](Self::LIMIT_MAX). Default: 16
-    /// MiB.
+    /// Maximum encoded size in bytes, for encoding and decoding. Capped at [`LIMIT_MAX`](Self::LIMIT_MAX).
+    /// Default: 16 MiB.
     pub limit: usize,
 }
 
@@ -37,8 +38,8 @@ impl Bincode {
     ///
     /// # Errors
     ///
-    /// As for [`encode`](Codec::encode), and if `skip_serializing_if` omits a named field. The remaining bytes could
-    /// decode as a different value.
+    /// As for [`encode`](Codec::encode), and if `skip_serializing_if` omits a named field. The remaining
+    /// bytes could decode as a different value.
     pub fn encode_complete<T: Serialize>(&self, value: &T) -> Result<Bytes, CodecError> {
         let bytes = self.encode(value)?;
         match skipped_field(value) {

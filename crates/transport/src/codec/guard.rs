@@ -1,5 +1,5 @@
-//! A deserializer wrapper for untrusted input. It rejects collections of zero-sized values and bounds preallocation and
-//! nesting depth.
+//! A deserializer wrapper for untrusted input. It rejects collections of zero-sized values and bounds
+//! preallocation and nesting depth.
 
 use std::cell::Cell;
 use std::fmt;
@@ -101,8 +101,8 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guard<'_, D> {
         deserialize_identifier Varint, deserialize_ignored_any Varint,
     }
 
-    // For owned values, bincode allocates the declared length before checking that the input is that long. Borrowed
-    // values are checked first and then copied by the visitor.
+    // For owned values, bincode allocates the declared length before checking that the input is that long.
+    // Borrowed values are checked first and then copied by the visitor.
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
         self.deserialize_str(visitor)

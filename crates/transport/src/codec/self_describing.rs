@@ -36,15 +36,15 @@ use self::tree::Node;
 use super::{Bincode, Codec, CodecError};
 use crate::Scratch;
 
-/// Bincode would read this as a length above 2^63, a variant index above 2^30, or an invalid `bool` or `Option`. The
-/// fifth byte is the version.
+/// Bincode would read this as a length above 2^63, a variant index above 2^30, or an invalid `bool` or
+/// `Option`. The fifth byte is the version.
 const PREFIX: [u8; 8] = *b"\xFFQSD\x01\xFE\xFD\xFF";
 
 /// The stored name of a field that holds what was the content of a newtype.
 const NEWTYPE: &str = "(newtype)";
 
-/// The name of a collection's type without its path and parameters, such as `Vec`, or `[` for a slice. Serde presents a
-/// `Vec` and a `HashSet` alike, so only this tells them apart.
+/// The name of a collection's type without its path and parameters, such as `Vec`, or `[` for a slice. Serde
+/// presents a `Vec` and a `HashSet` alike, so only this tells them apart.
 fn collection_name<T>() -> &'static str {
     let name = std::any::type_name::<T>().trim_start_matches('&');
     let path = name.split_once('<').map_or(name, |(path, _)| path);
@@ -59,18 +59,20 @@ fn collection_name<T>() -> &'static str {
 /// - A variant is inserted or moved.
 /// - An integer changes to a type that holds the stored number, or `f32` changes to `f64`.
 /// - `T` changes to `Option<T>`, unless `T` is an `Option`. The older type can still read `Some`.
-/// - A program without the field has kept it in a flattened map of `serde_json::Value`, and has written it back.
-/// - A newtype becomes a struct whose first field has `#[serde(rename = "(newtype)")]`. While its other fields are
-///   skipped with `skip_serializing_if`, it is stored as the newtype was. Such a struct does not decode inside `flatten`,
-///   `tag` and `untagged`, and does not encode as the first field of another.
+/// - A program without the field has kept it in a flattened map of `serde_json::Value`, and has written it
+///   back.
+/// - A newtype becomes a struct whose first field has `#[serde(rename = "(newtype)")]`. While its other
+///   fields are skipped with `skip_serializing_if`, it is stored as the newtype was. Such a struct does not
+///   decode inside `flatten`, `tag` and `untagged`, and does not encode as the first field of another.
 ///
-/// A value that does not fit its type is an error that names the field or variant. Renaming a field removes it and adds
-/// another, so keep the stored name with `#[serde(rename)]`. [`decode_checked`](Self::decode_checked) reports or refuses a
-/// removal that drops data. Tuple fields have no names, so keep their order and do not skip any.
+/// A value that does not fit its type is an error that names the field or variant. Renaming a field removes
+/// it and adds another, so keep the stored name with `#[serde(rename)]`.
+/// [`decode_checked`](Self::decode_checked) reports or refuses a removal that drops data. Tuple fields have
+/// no names, so keep their order and do not skip any.
 ///
-/// `flatten`, `tag`, `untagged` and `skip_serializing_if` work. For their sake, types with two serde forms, such as
-/// `IpAddr`, are stored in the human-readable one. There is no size limit, and the encoding is not canonical: compare
-/// values with [`equal`](Self::equal) or [`digest`](Self::digest).
+/// `flatten`, `tag`, `untagged` and `skip_serializing_if` work. For their sake, types with two serde forms,
+/// such as `IpAddr`, are stored in the human-readable one. There is no size limit, and the encoding is not
+/// canonical: compare values with [`equal`](Self::equal) or [`digest`](Self::digest).
 ///
 /// ```
 /// use quorate_transport::codec::{Codec, SelfDescribing};
@@ -100,8 +102,9 @@ impl SelfDescribing {
 
     /// Sets the nesting limit, which protects the stack. The default of 512 fits 2 MiB for ordinary types.
     ///
-    /// Each struct, tuple, collection, `Some` and variant with data is one level. The fields of a tuple or struct
-    /// variant are one more. Encoding, decoding and digests count alike, so a value that encodes also decodes.
+    /// Each struct, tuple, collection, `Some` and variant with data is one level. The fields of a tuple or
+    /// struct variant are one more. Encoding, decoding and digests count alike, so a value that encodes also
+    /// decodes.
     #[must_use]
     pub const fn depth_max(self, levels: usize) -> Self {
         Self { depth_max: levels }
@@ -116,8 +119,8 @@ impl SelfDescribing {
     ///
     /// Bincode is positional: it needs the type that wrote it.
     ///
-    /// Stored fields that `T` lacks are dropped. For a value that is written back, use [`decode_checked`](Self::decode_checked),
-    /// which reports or refuses that.
+    /// Stored fields that `T` lacks are dropped. For a value that is written back, use
+    /// [`decode_checked`](Self::decode_checked), which reports or refuses that.
     ///
     /// # Errors
     ///
@@ -126,8 +129,9 @@ impl SelfDescribing {
         self.or_bincode(bytes, || self.decode(bytes))
     }
 
-    /// Like [`decode_stored`](Self::decode_stored), but applies `schema` to stored fields that `T` lacks. A lenient one logs a
-    /// warning, once for each type and field. A value with such a field, `flatten`, `tag` or `untagged` is encoded and decoded again for the check.
+    /// Like [`decode_stored`](Self::decode_stored), but applies `schema` to stored fields that `T` lacks. A
+    /// lenient one logs a warning, once for each type and field. A value with such a field, `flatten`, `tag`
+    /// or `untagged` is encoded and decoded again for the check.
     ///
     /// # Errors
     ///
@@ -177,8 +181,9 @@ impl SelfDescribing {
         })
     }
 
-    /// Encodes `changed`, which was decoded from `stored` and then changed, together with the stored fields that `T` does not read. It
-    /// drops the fields that `schema` declares as removed. Returns `None` if the stored value needs no write.
+    /// Encodes `changed`, which was decoded from `stored` and then changed, together with the stored fields
+    /// that `T` does not read. It drops the fields that `schema` declares as removed. Returns `None` if the
+    /// stored value needs no write.
     #[doc(hidden)]
     pub fn rewrite<T: Serialize + DeserializeOwned>(
         &self,
@@ -189,7 +194,8 @@ impl SelfDescribing {
         let baseline = self.reencode::<T>(stored)?;
         let changed = encoder::with_notes(changed, self.depth_max)
             .map_err(|error| error.into_codec(CodecError::Encode))?;
-        // Most values were written by the same type. Their parts are compared only if the change may be a mere reordering of a map.
+        // Most values were written by the same type. Their parts are compared only if the change may be a
+        // mere reordering of a map.
         if stored == &baseline.bytes[..] && stored.len() != changed.bytes.len() {
             return Ok(Some(changed.bytes.into_bytes()));
         }
@@ -200,7 +206,8 @@ impl SelfDescribing {
         }
     }
 
-    /// Fails if `T` reads a stored field that it does not write, unless `schema` declares that field as removed.
+    /// Fails if `T` reads a stored field that it does not write, unless `schema` declares that field as
+    /// removed.
     #[doc(hidden)]
     pub fn check_written<T: Serialize + DeserializeOwned>(
         &self,
@@ -235,14 +242,15 @@ impl SelfDescribing {
         }
     }
 
-    /// Marks a value as written by an application version that is not committed yet. Each release decodes the result to the
-    /// same value. Returns `None` for a value without names, which needs no mark.
+    /// Marks a value as written by an application version that is not committed yet. Each release decodes the
+    /// result to the same value. Returns `None` for a value without names, which needs no mark.
     #[doc(hidden)]
     pub fn mark_as_newer(bytes: &[u8]) -> Option<Vec<u8>> {
         token::mark(bytes)
     }
 
-    /// Whether two encodings differ at most in a mark and in the order of their collections. Both must have been decoded or encoded before.
+    /// Whether two encodings differ at most in a mark and in the order of their collections. Both must have
+    /// been decoded or encoded before.
     #[doc(hidden)]
     pub fn is_same_in_any_order(one: &[u8], other: &[u8]) -> bool {
         if !Self::has_prefix(one) || !Self::has_prefix(other) {
@@ -265,7 +273,8 @@ impl SelfDescribing {
         vocabulary::misfits(bytes, shapes)
     }
 
-    /// Also returns whether the notes are in doubt: serde drops fields unseen from its buffers, and may write those that it ignores.
+    /// Also returns whether the notes are in doubt: serde drops fields unseen from its buffers, and may write
+    /// those that it ignores.
     #[doc(hidden)]
     pub fn decode_once<T: DeserializeOwned>(
         &self,
@@ -297,19 +306,22 @@ impl SelfDescribing {
         })
     }
 
-    /// A hash of `T`'s fields, variants and options. `version` stands for those inside `flatten`, `tag` and `untagged`.
+    /// A hash of `T`'s fields, variants and options. `version` stands for those inside `flatten`, `tag` and
+    /// `untagged`.
     #[doc(hidden)]
     pub fn layout<T: DeserializeOwned>(version: u32) -> u64 {
         layout::of::<T>(version)
     }
 
-    /// A hash for comparing replicas, stable across processes, platforms and releases. It is not cryptographic.
+    /// A hash for comparing replicas, stable across processes, platforms and releases. It is not
+    /// cryptographic.
     ///
     /// - The order of struct fields and of map entries is ignored, as is the width of a number.
-    /// - Order counts in `Vec`, `VecDeque`, `LinkedList`, slices, arrays and tuples. It is ignored in any other
-    ///   sequence, such as a `HashSet`.
-    /// - A field with an empty value hashes as if absent, so adding one changes nothing. Empty values are zero,
-    ///   `false`, `None`, `()`, empty strings and collections, and structs, tuples and arrays of empty values.
+    /// - Order counts in `Vec`, `VecDeque`, `LinkedList`, slices, arrays and tuples. It is ignored in any
+    ///   other sequence, such as a `HashSet`.
+    /// - A field with an empty value hashes as if absent, so adding one changes nothing. Empty values are
+    ///   zero, `false`, `None`, `()`, empty strings and collections, and structs, tuples and arrays of empty
+    ///   values.
     ///
     /// # Errors
     ///
@@ -318,10 +330,11 @@ impl SelfDescribing {
         digest::digest(value, self.depth_max).map_err(|error| error.into_codec(CodecError::Encode))
     }
 
-    /// Whether two values serialize alike, apart from the order of maps and sets. It is exact, unlike comparing digests.
+    /// Whether two values serialize alike, apart from the order of maps and sets. It is exact, unlike
+    /// comparing digests.
     ///
-    /// A set is a `BinaryHeap`, or a collection whose type name ends in `Set` and that serializes with `collect_seq`.
-    /// Floats are compared by their bits.
+    /// A set is a `BinaryHeap`, or a collection whose type name ends in `Set` and that serializes with
+    /// `collect_seq`. Floats are compared by their bits.
     ///
     /// # Errors
     ///
@@ -334,7 +347,8 @@ impl SelfDescribing {
     }
 }
 
-/// Replaces the decoder's notes by what a comparison of the `stored` value with its new encoding, `kept`, shows.
+/// Replaces the decoder's notes by what a comparison of the `stored` value with its new encoding, `kept`,
+/// shows.
 #[cold]
 fn compare(
     stored: &[u8],

@@ -21,7 +21,8 @@ tokio::task_local! {
 impl Bandwidth {
     /// Times ever larger requests, until one is slow enough for its round trip not to matter.
     ///
-    /// Returns `None` if they take no time, as on a paused clock, or if the first fails. The cases report such a failure.
+    /// Returns `None` if they take no time, as on a paused clock, or if the first fails. The cases report
+    /// such a failure.
     pub(super) async fn measure(cluster: &dyn Cluster) -> Option<Self> {
         let (one, two, to) = pair(cluster);
         let (answerer, _answering) = Answerer::new();
@@ -58,7 +59,8 @@ impl fmt::Display for Bandwidth {
     }
 }
 
-/// What to add to the time limit of a step that transfers `bytes`: twice their time at the measured bandwidth.
+/// What to add to the time limit of a step that transfers `bytes`: twice their time at the measured
+/// bandwidth.
 pub(super) fn allowance(bytes: usize) -> Duration {
     match Bandwidth::current() {
         Some(Bandwidth(per_second)) => Duration::from_secs_f64(2.0 * bytes as f64 / per_second as f64),
@@ -66,7 +68,8 @@ pub(super) fn allowance(bytes: usize) -> Duration {
     }
 }
 
-/// Each is eight times the one before, so one that follows a quick request ends well within [`REQUEST_TIME_MAX`].
+/// Each is eight times the one before, so one that follows a quick request ends well within
+/// [`REQUEST_TIME_MAX`].
 const REQUEST_BYTES: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
 const REQUEST_TIME_ENOUGH: Duration = Duration::from_secs(1);
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(16);

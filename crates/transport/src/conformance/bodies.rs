@@ -89,8 +89,8 @@ async fn answers_of_every_length_arrive_whole(cluster: &mut dyn Cluster) -> Verd
     Ok(())
 }
 
-/// Every channel number must be preserved, including those that the kit does not use. None of these asks a handler to
-/// panic.
+/// Every channel number must be preserved, including those that the kit does not use. None of these asks a
+/// handler to panic.
 const CHANNELS: [u64; 6] = [0, 1, 0x1234, 0xffff_ffff, 0x1_0000_0000, u64::MAX];
 
 async fn channels_and_lanes_of_messages_arrive(cluster: &mut dyn Cluster) -> Verdict {

@@ -106,7 +106,8 @@ async fn a_call_dropped_in_its_queue_leaves_nothing_running(cluster: &mut dyn Cl
         let ended = poll_once(&mut call).await;
         ensure(ended.is_none(), || format!("the call ended at once: {ended:?}"))?;
     }
-    // A transport with threads of its own may have begun some of them. `reach` has made the calls with number 0.
+    // A transport with threads of its own may have begun some of them. `reach` has made the calls with
+    // number 0.
     let begun: BTreeSet<u64> = rest(&mut answering.begun)
         .await
         .iter()

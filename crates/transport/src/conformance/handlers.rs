@@ -164,7 +164,8 @@ impl Handler for Recorder {
     }
 }
 
-/// Blocks the thread for a moment. It waits instead of yielding, because each yield costs a time slice on a busy machine.
+/// Blocks the thread for a moment. It waits instead of yielding, because each yield costs a time slice on a
+/// busy machine.
 fn linger() {
     let (_never_sends, silent) = std::sync::mpsc::channel::<()>();
     let _ = silent.recv_timeout(LINGER);
@@ -173,7 +174,8 @@ fn linger() {
 /// Blocks delivery until its [`Hold`] is dropped. Otherwise a fast receiver could keep a queue from filling.
 pub(super) struct Holder(Arc<Gate>);
 
-/// Keeps a [`Holder`] from returning. Nothing may be awaited meanwhile, as the receiver may need this very thread.
+/// Keeps a [`Holder`] from returning. Nothing may be awaited meanwhile, as the receiver may need this very
+/// thread.
 pub(super) struct Hold(Arc<Gate>);
 
 #[derive(Default)]

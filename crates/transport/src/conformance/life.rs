@@ -32,8 +32,8 @@ async fn restart_with_handler(cluster: &mut dyn Cluster) -> Verdict {
     Ok(())
 }
 
-/// Restarts the second node and calls it until the new incarnation handles a call. A response alone could still come
-/// from the old one.
+/// Restarts the second node and calls it until the new incarnation handles a call. A response alone could
+/// still come from the old one.
 async fn restart_and_reach(cluster: &mut dyn Cluster) -> Result<bool, Stop> {
     cluster.crash(1).await;
     cluster.restart(1).await;

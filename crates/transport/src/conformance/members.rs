@@ -30,7 +30,8 @@ impl<S> Members<S>
 where
     S: FnMut(usize) -> Arc<dyn Transport> + Send + Sync,
 {
-    /// Starts `count` nodes. `start` receives a zero-based node index and must use a new boot ID on each invocation.
+    /// Starts `count` nodes. `start` receives a zero-based node index and must use a new boot ID on each
+    /// invocation.
     pub fn start(count: usize, mut start: S) -> Self {
         let nodes = (0..count).map(|index| Some(start(index))).collect();
         Self { start, nodes, calls_max: None, lanes_apart: true, loss_detection: HANG, partitions: None }

@@ -57,8 +57,8 @@ async fn every_queue_is_bounded_in_bytes(cluster: &mut dyn Cluster) -> Verdict {
     Ok(())
 }
 
-/// A queue that is full of the largest bodies shows a byte limit in one of two ways: it still accepts a tiny message,
-/// or it accepted far fewer messages than a queue of small ones.
+/// A queue that is full of the largest bodies shows a byte limit in one of two ways: it still accepts a tiny
+/// message, or it accepted far fewer messages than a queue of small ones.
 async fn no_queue_is_bounded_by_count_alone(cluster: &mut dyn Cluster) -> Verdict {
     let (one, two, to) = pair(cluster);
     let three = cluster.node(2);
@@ -170,8 +170,8 @@ fn short_body(cluster: &dyn Cluster) -> Bytes {
     Bytes::from(vec![1; cluster.node(0).body_max().min(8192)])
 }
 
-/// Queues low-priority messages, then a high-priority one, and checks that it does not arrive last. Repeats because a
-/// fast receiver may empty the queues first.
+/// Queues low-priority messages, then a high-priority one, and checks that it does not arrive last. Repeats
+/// because a fast receiver may empty the queues first.
 async fn overtakes(
     cluster: &dyn Cluster,
     slow_lanes: &[Lane],

@@ -9,9 +9,9 @@ use super::workload::{CannotCarry, Workload};
 
 /// The results of a conformance run.
 ///
-/// `Display` prints one line per case, starting with `kept` (passed), `BROKEN` (failed) or `n/a` (skipped). After a run of
-/// [`Revision::V2`] or later, it ends with the measured [bandwidth](Self::bandwidth) and one line per [`Workload`], starting
-/// with `carries` or `CANNOT carry`.
+/// `Display` prints one line per case, starting with `kept` (passed), `BROKEN` (failed) or `n/a` (skipped).
+/// After a run of [`Revision::V2`] or later, it ends with the measured [bandwidth](Self::bandwidth) and one
+/// line per [`Workload`], starting with `carries` or `CANNOT carry`.
 #[derive(Clone, Debug, Default)]
 #[must_use = "call `assert_kept` or inspect the report"]
 pub struct Report {
@@ -57,8 +57,8 @@ impl Report {
 
     /// Returns the bytes per second that one node has sent to another, in one request of at most 1 MiB.
     ///
-    /// The time includes a round trip, so a fast network carries more. It is `None` if the request failed, or took no time on a
-    /// paused clock.
+    /// The time includes a round trip, so a fast network carries more. It is `None` if the request failed, or
+    /// took no time on a paused clock.
     #[doc(alias = "throughput")]
     pub fn bandwidth(&self) -> Option<u64> {
         self.bandwidth.map(|bandwidth| bandwidth.0)
@@ -138,15 +138,15 @@ impl fmt::Display for Report {
     }
 }
 
-/// Returns a one-line summary of a clause of [`Revision::V1`], or `None` for any other number. [`Revision::clause`] has
-/// the later clauses.
+/// Returns a one-line summary of a clause of [`Revision::V1`], or `None` for any other number.
+/// [`Revision::clause`] has the later clauses.
 pub fn clause(number: u8) -> Option<&'static str> {
     Revision::V1.clause(number)
 }
 
 impl Revision {
-    /// Returns a one-line summary of a clause of the [`Transport`](crate::Transport) contract, or `None` if this revision
-    /// lacks it.
+    /// Returns a one-line summary of a clause of the [`Transport`](crate::Transport) contract, or `None` if
+    /// this revision lacks it.
     pub fn clause(self, number: u8) -> Option<&'static str> {
         let clauses = match self {
             Self::V1 => &CLAUSES[..20],

@@ -1,7 +1,7 @@
 //! Steps shared by the cases.
 //!
-//! Setup steps retry and use timeouts, so a transport that loses messages or hangs fails only the clause that forbids
-//! it.
+//! Setup steps retry and use timeouts, so a transport that loses messages or hangs fails only the clause that
+//! forbids it.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -164,7 +164,8 @@ pub(super) async fn push(node: &dyn Transport, to: NodeId, message: Message) -> 
     Err("the queue stayed full".to_owned())
 }
 
-/// Collects up to `count` handler events, until none arrives for [`SILENCE`] and the time that the longest may take.
+/// Collects up to `count` handler events, until none arrives for [`SILENCE`] and the time that the longest
+/// may take.
 pub(super) async fn collect<T>(receiver: &mut UnboundedReceiver<T>, count: usize) -> Vec<T> {
     let mut all = Vec::new();
     while all.len() < count {
@@ -234,8 +235,8 @@ pub(super) struct Refused {
     pub(super) error: SendError,
 }
 
-/// Sends until a message is rejected, without yielding to the runtime. Uses a separate thread so that a blocking
-/// `try_send` cannot hang the kit.
+/// Sends until a message is rejected, without yielding to the runtime. Uses a separate thread so that a
+/// blocking `try_send` cannot hang the kit.
 pub(super) fn fill(
     node: &Arc<dyn Transport>,
     to: NodeId,
@@ -274,8 +275,8 @@ pub(super) fn fill(
     }
 }
 
-/// The timeout of an attempt. It backs off because retries slow a busy machine further. Two such steps fit into a
-/// case's time limit.
+/// The timeout of an attempt. It backs off because retries slow a busy machine further. Two such steps fit
+/// into a case's time limit.
 fn patience(attempt: u32) -> Duration {
     PATIENCE * 2u32.pow(attempt.min(3))
 }

@@ -108,7 +108,8 @@ impl Faulty {
         }
     }
 
-    /// Puts a call on the link, if it has to be delayed. The receiver completes once the call has crossed the link.
+    /// Puts a call on the link, if it has to be delayed. The receiver completes once the call has crossed the
+    /// link.
     fn enter(
         &self,
         to: NodeId,

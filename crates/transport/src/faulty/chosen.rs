@@ -27,7 +27,8 @@ pub(super) struct ChosenFaults {
 }
 
 impl ChosenFaults {
-    /// Always consumes the same number of random values, so that enabling one fault does not shift the others.
+    /// Always consumes the same number of random values, so that enabling one fault does not shift the
+    /// others.
     pub(super) fn choose(state: &mut State, to: NodeId, shared: &Shared) -> Self {
         let faults = state.faults_of(to);
         let rng = &mut state.links.entry(to).or_insert_with(|| shared.link(to)).rng;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 /// The faults that [`Faulty`](super::Faulty) injects between a node and a peer. The default is none.
 ///
-/// Probabilities are independent and given in parts per million (10,000 is 1%). Integers keep runs identical across
-/// platforms.
+/// Probabilities are independent and given in parts per million (10,000 is 1%). Integers keep runs identical
+/// across platforms.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Faults {
@@ -15,8 +15,8 @@ pub struct Faults {
     pub duplication: u32,
     /// Probability, per million, of flipping one bit in a non-empty message, request or response body.
     pub corruption: u32,
-    /// Probability, per million, of delaying a message or request by [`reorder_by`](Self::reorder_by) while later ones
-    /// overtake it.
+    /// Probability, per million, of delaying a message or request by [`reorder_by`](Self::reorder_by) while
+    /// later ones overtake it.
     pub reordering: u32,
     /// Extra delay of reordered messages. Default: 5 ms.
     pub reorder_by: Duration,
@@ -24,8 +24,8 @@ pub struct Faults {
     pub delay: Duration,
     /// Maximum random extra latency per message. Preserves order.
     pub jitter: Duration,
-    /// Bytes per second in each direction, or `None` for no limit. Zero is treated as one. A message costs its body
-    /// length plus [`OVERHEAD`](Self::OVERHEAD).
+    /// Bytes per second in each direction, or `None` for no limit. Zero is treated as one. A message costs
+    /// its body length plus [`OVERHEAD`](Self::OVERHEAD).
     pub bandwidth: Option<u64>,
     /// The queueing discipline under a bandwidth limit.
     pub queue: LinkQueue,
@@ -110,15 +110,17 @@ impl Cut {
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct FaultyConfig {
-    /// The random seed. Each peer has its own generator, so traffic to one does not change the faults of another.
-    /// Default: 0.
+    /// The random seed. Each peer has its own generator, so traffic to one does not change the faults of
+    /// another. Default: 0.
     pub seed: u64,
     /// Maximum delayed messages per peer and lane. Default: 4,096.
     pub queue_messages: usize,
-    /// Maximum delayed body bytes per peer and lane. An empty queue accepts one larger message. Default: 16 MiB.
+    /// Maximum delayed body bytes per peer and lane. An empty queue accepts one larger message. Default: 16
+    /// MiB.
     pub queue_bytes: usize,
     /// Time after which a lost call without a deadline fails with
-    /// [`CallError::Indeterminate`](crate::CallError::Indeterminate). Models a keepalive timeout. Default: 10 s.
+    /// [`CallError::Indeterminate`](crate::CallError::Indeterminate). Models a keepalive timeout. Default: 10
+    /// s.
     pub give_up: Duration,
 }
 

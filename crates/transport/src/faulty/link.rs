@@ -101,7 +101,8 @@ impl Link {
                 }
                 None => {
                     let Some(item) = self.next_waiting(faults.queue) else { break };
-                    // Start from the end of the previous transmission and not from now, because timers are coarse.
+                    // Start from the end of the previous transmission and not from now, because timers are
+                    // coarse.
                     let start = self.busy_until.map_or(item.entered, |busy| busy.max(item.entered));
                     let end = start.checked_add(faults.transmission(item.len)).unwrap_or(start + FOREVER);
                     self.busy_until = Some(end);

@@ -136,8 +136,8 @@ impl Shared {
         retry.into_iter().chain(links).min()
     }
 
-    /// Delivers due items in order. Returns false if an inner queue is full. The inner transport runs without the lock;
-    /// order holds because only this task removes items.
+    /// Delivers due items in order. Returns false if an inner queue is full. The inner transport runs without
+    /// the lock; order holds because only this task removes items.
     fn deliver(&self, peer: NodeId) -> bool {
         let mut stalled = [false; 3];
         loop {

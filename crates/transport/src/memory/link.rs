@@ -121,8 +121,8 @@ async fn run(link: Arc<Link>, network: std::sync::Weak<Shared>) {
     }
 }
 
-/// Only the same worker resumes a task after `yield_now`, and a task that the delivery woke may block that worker. A
-/// task that wakes itself can move to another.
+/// Only the same worker resumes a task after `yield_now`, and a task that the delivery woke may block that
+/// worker. A task that wakes itself can move to another.
 async fn yield_to_others() {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return tokio::task::yield_now().await;

@@ -23,8 +23,8 @@ pub struct MemoryConfig {
     pub body_max: usize,
     /// Maximum concurrent incoming calls per node and protocol. Default: 1,024.
     pub calls_max: usize,
-    /// Whether a node can send only to peers that it has dialled or has an address for, as on a real network. Peer
-    /// events still cover all nodes. Default: `false`.
+    /// Whether a node can send only to peers that it has dialled or has an address for, as on a real network.
+    /// Peer events still cover all nodes. Default: `false`.
     pub require_addresses: bool,
 }
 
@@ -42,8 +42,9 @@ impl Default for MemoryConfig {
 
 /// An in-memory network with controllable partitions, crashes and restarts.
 ///
-/// Messages have no latency but pass through bounded queues and tasks. Runs are deterministic on a single-threaded
-/// runtime with Tokio's paused clock. Boot IDs are assigned in join order. Clones share the network.
+/// Messages have no latency but pass through bounded queues and tasks. Runs are deterministic on a
+/// single-threaded runtime with Tokio's paused clock. Boot IDs are assigned in join order. Clones share the
+/// network.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -171,8 +172,8 @@ impl MemoryNetwork {
         Self(Arc::new(Shared { cluster, config, runtime: Handle::current(), net: Mutex::default() }))
     }
 
-    /// Like [`join`](Self::join), at the address `memory:{name}`. Peers that hold another address for the node cannot
-    /// reach it until they update that address.
+    /// Like [`join`](Self::join), at the address `memory:{name}`. Peers that hold another address for the
+    /// node cannot reach it until they update that address.
     pub fn join_at(&self, node: NodeId, name: &str) -> MemoryTransport {
         self.crash(node);
         let mut net = self.0.lock();

@@ -170,8 +170,8 @@ pub(super) fn is_greeting(frame: &[u8]) -> bool {
     frame[..2] == [1, 2] && frame[OFFSET] == [0; 8]
 }
 
-/// Makes a bare frame one of release 0.1.3, which sends a pong where later ones greet. Each node then takes its peer for
-/// that release, and must send it only version 1.
+/// Makes a bare frame one of release 0.1.3, which sends a pong where later ones greet. Each node then takes
+/// its peer for that release, and must send it only version 1.
 pub(super) fn without_greeting(frame: Bytes) -> Bytes {
     assert_eq!(frame[0], 1, "release 0.1.3 reads only version 1");
     let mut bytes = frame.to_vec();

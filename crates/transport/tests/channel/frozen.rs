@@ -1,4 +1,5 @@
-//! The bytes of each kind of frame, as release 0.1.3 sends them and as later ones add them. A change needs a new format version.
+//! The bytes of each kind of frame, as release 0.1.3 sends them and as later ones add them. A change needs a
+//! new format version.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -150,8 +151,8 @@ const ENVELOPES: [&str; 7] = [
      1f000000 01 01 01 00 0000000000000000 0080 0800000000000000 ffffffffffffffff 07",
 ];
 
-/// The first line has the version, the kind, the cluster and the sender. The second has the receiver, the offset, the
-/// acknowledgement and the size limit. The others have the fragment.
+/// The first line has the version, the kind, the cluster and the sender. The second has the receiver, the
+/// offset, the acknowledgement and the size limit. The others have the fragment.
 const FRAMES: [&str; 13] = [
     // Node 1 pings node 2, whose boot it does not know.
     "01 00 0100000000000000 0100000000000000 0100000000000000 0100000000000000 \

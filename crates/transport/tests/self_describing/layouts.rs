@@ -1,7 +1,7 @@
 //! Carries legal changes of a struct through each layout in which serde hides or reorders its fields.
 //!
-//! Structs that skip fields have different shapes at one place in a value, and a `HashMap` reorders them at each encoding. An exact
-//! schema must take neither for a lost field.
+//! Structs that skip fields have different shapes at one place in a value, and a `HashMap` reorders them at
+//! each encoding. An exact schema must take neither for a lost field.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;

@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// Nests `value` until it is too deep, and checks that encoding, decoding and the digest agree on when that is.
+/// Nests `value` until it is too deep, and checks that encoding, decoding and the digest agree on when that
+/// is.
 fn deepest<T: Serialize + DeserializeOwned + Send>(mut value: T, levels: usize, nest: fn(T) -> T) {
     let check = move || {
         for _ in 0..levels {

@@ -10,8 +10,8 @@ use crate::names::{STORE, sealed_name, segment_slot};
 
 /// The files that the directory must hold.
 ///
-/// Remove a name before the log unlinks it, and add one after the log has linked it. A check that runs in between then
-/// raises no false alarm.
+/// Remove a name before the log unlinks it, and add one after the log has linked it. A check that runs in
+/// between then raises no false alarm.
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
     /// The segments and the lock, which stay open, so that a copy cannot stand in for them. Also `store`.
@@ -47,8 +47,8 @@ impl Inventory {
         }
     }
 
-    /// An overlay file system may give a file a new identity when it is first opened for writing. A later open, such as the
-    /// scrub's, must not accept a replacement.
+    /// An overlay file system may give a file a new identity when it is first opened for writing. A later
+    /// open, such as the scrub's, must not accept a replacement.
     pub(super) fn opened(&mut self, directory: &Handle, name: &str) {
         if self.unopened.remove(name) {
             self.add(directory, name);
@@ -92,7 +92,8 @@ impl Inventory {
 
 /// Changes this close together may get the same timestamp: two ticks of the slowest kernel clock.
 const TIMESTAMP_STEP: Duration = Duration::from_millis(20);
-/// How often every file is checked, whatever the timestamp says. It also covers file systems with coarser timestamps.
+/// How often every file is checked, whatever the timestamp says. It also covers file systems with coarser
+/// timestamps.
 const COMPLETE_INTERVAL: Duration = Duration::from_secs(1);
 /// Keeps thousands of snapshots from slowing each commit. The rest wait for the next complete check.
 const SEALED_CHECKED_MAX: usize = 64;

@@ -276,8 +276,8 @@ impl State {
         None
     }
 
-    /// The offset of a misdirected write: whole sectors away and within the file, or unchanged if there is no such
-    /// offset.
+    /// The offset of a misdirected write: whole sectors away and within the file, or unchanged if there is no
+    /// such offset.
     fn misdirect(&mut self, offset: usize, bytes: usize, length: usize) -> usize {
         let places = (length.saturating_sub(bytes) / SECTOR) + 1;
         if length < bytes || places < 2 {
@@ -295,7 +295,8 @@ impl State {
         Ok(())
     }
 
-    /// Consumes a random number only if the probability is set, so that unused faults do not change a seed's run.
+    /// Consumes a random number only if the probability is set, so that unused faults do not change a seed's
+    /// run.
     fn strikes(&mut self, chance: u32) -> bool {
         chance > 0 && self.rng.chance(chance)
     }

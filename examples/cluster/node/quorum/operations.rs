@@ -103,8 +103,8 @@ impl Keyspaces {
         Ok(())
     }
 
-    /// Deletes a key and returns whether a value was found. The delete is unconditional: a write may follow the read,
-    /// and at level ONE the read may miss the value.
+    /// Deletes a key and returns whether a value was found. The delete is unconditional: a write may follow
+    /// the read, and at level ONE the read may miss the value.
     async fn delete(&self, key: Bytes) -> Result<bool, Refused> {
         match Kept::of(&key) {
             Kept::Latest => {
@@ -202,8 +202,8 @@ impl Keyspaces {
         })
     }
 
-    /// A key with siblings gets an error in its position and does not affect the others. `None` would claim that it is
-    /// absent and invite an overwrite. If any key gets no response, the whole query fails.
+    /// A key with siblings gets an error in its position and does not affect the others. `None` would claim
+    /// that it is absent and invite an overwrite. If any key gets no response, the whole query fails.
     async fn values(&self, keys: Vec<Bytes>) -> Result<Vec<Result<Option<Bytes>, Refused>>, Refused> {
         let read = |key| {
             let this = self.clone();

@@ -51,7 +51,8 @@ impl Clients {
         Self { recorder, tasks, is_held }
     }
 
-    /// Awaits `work`. If that takes long, the clients wait too, because on a busy machine they leave it no time.
+    /// Awaits `work`. If that takes long, the clients wait too, because on a busy machine they leave it no
+    /// time.
     pub(super) async fn make_room_for<T>(&self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         if let Ok(result) = timeout(LOADED_MAX, &mut work).await {
@@ -102,7 +103,8 @@ struct Client {
 
 impl Client {
     async fn work(mut self, view: watch::Receiver<View>, mut is_held: watch::Receiver<bool>) {
-        // A client that rotates through the nodes soon blocks on a paused one. The other clients keep up the load.
+        // A client that rotates through the nodes soon blocks on a paused one. The other clients keep up the
+        // load.
         let moves = if self.process % 2 == 0 { 1_000_000 } else { 10_000 };
         let (mut connections, mut last) = (BTreeMap::new(), None);
         while is_held.wait_for(|is_held| !is_held).await.is_ok() {
@@ -127,7 +129,8 @@ impl Client {
         }
     }
 
-    /// Reads or writes a random key. Keys are retired continually, so that later writes do not mask every loss.
+    /// Reads or writes a random key. Keys are retired continually, so that later writes do not mask every
+    /// loss.
     async fn operate(&mut self, connection: &mut MultiplexedConnection) -> RedisResult<()> {
         self.written += 1;
         let value = Value::Int((self.written * CLIENTS + self.process) as i64);

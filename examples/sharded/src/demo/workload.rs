@@ -39,7 +39,8 @@ impl Workload {
         Self { client, loaded, expected, uncertain: BTreeSet::new(), requests: 0, failures: 0, rng }
     }
 
-    /// Sends requests until `task` ends, and returns their latencies. It fails if a read returns a wrong value.
+    /// Sends requests until `task` ends, and returns their latencies. It fails if a read returns a wrong
+    /// value.
     pub async fn during<T>(
         &mut self,
         task: impl Future<Output = Result<T, BoxError>>,

@@ -53,7 +53,8 @@ impl Load {
     }
 }
 
-/// Takes a node out of service after two failed probes in a row, as the manual asks: a change of leader can fail one probe on each node.
+/// Takes a node out of service after two failed probes in a row, as the manual asks: a change of leader can
+/// fail one probe on each node.
 async fn probe(state: Arc<Mutex<State>>, address: SocketAddr) {
     let client = client();
     let mut has_failed_before = false;

@@ -1,6 +1,7 @@
 //! `Cluster::call`. A write asks one member after another, until a call ends otherwise than as not done.
 //!
-//! The new release inserts a variant into the request. An old member must refuse that variant, and must not take it for another.
+//! The new release inserts a variant into the request. An old member must refuse that variant, and must not
+//! take it for another.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The commands of the Raft and sharded counters. The new release changes their types, and sets no `required_version` for that.
+//! The commands of the Raft and sharded counters. The new release changes their types, and sets no
+//! `required_version` for that.
 
 use std::net::Ipv4Addr;
 

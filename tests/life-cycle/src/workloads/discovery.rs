@@ -1,4 +1,5 @@
-//! The service registry. Each write registers an instance that is named by its sequence number, and retires an older one.
+//! The service registry. Each write registers an instance that is named by its sequence number, and retires
+//! an older one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;

@@ -1,4 +1,5 @@
-//! A rate limit of one request a day. Each write is a new user's request, which must pass. Earlier users must then be rejected.
+//! A rate limit of one request a day. Each write is a new user's request, which must pass. Earlier users must
+//! then be rejected.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Counters in a sharded service, whose two keys end up in two ranges. The new release adds a field, and changes the
-//! [command](super::commands).
+//! Counters in a sharded service, whose two keys end up in two ranges. The new release adds a field, and
+//! changes the [command](super::commands).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,5 +1,5 @@
-//! Counters in a state machine. The new release adds a field, inserts a variant into the command, and changes the
-//! [command's content](super::commands).
+//! Counters in a state machine. The new release adds a field, inserts a variant into the command, and changes
+//! the [command's content](super::commands).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,5 +1,5 @@
-//! Gives each node in turn an empty directory and a new ID. The next node follows as soon as all are ready, so a node that
-//! is ready too early costs the last copy.
+//! Gives each node in turn an empty directory and a new ID. The next node follows as soon as all are ready,
+//! so a node that is ready too early costs the last copy.
 
 use quorate_life_cycle::Result;
 

@@ -1,4 +1,5 @@
-//! Goes once round the sizes 1, 3, 5, 3 and 1, from the size that the cluster has, by the steps of the runbook.
+//! Goes once round the sizes 1, 3, 5, 3 and 1, from the size that the cluster has, by the steps of the
+//! runbook.
 
 use quorate_life_cycle::Result;
 

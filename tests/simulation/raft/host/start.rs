@@ -44,7 +44,8 @@ impl Host {
             _ => (Medium::create(options, &mut rng), None),
         };
         if opened.is_err() && options.has_rotted(id) {
-            // The log has detected the corruption and refuses to open, so the operator supplies an empty disk.
+            // The log has detected the corruption and refuses to open, so the operator supplies an empty
+            // disk.
             trace.line(|| format!("n{id}        rotten    its disk is replaced"));
             (opened, ledger, database, wiped) = (Medium::create(options, &mut rng), None, None, true);
         }

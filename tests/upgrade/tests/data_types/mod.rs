@@ -17,8 +17,8 @@ struct Hosts {
     wall: Wall,
 }
 
-/// A wall clock that follows Tokio's paused clock. A restarted node writes only once its wall clock has passed the
-/// timestamps that it had reserved.
+/// A wall clock that follows Tokio's paused clock. A restarted node writes only once its wall clock has
+/// passed the timestamps that it had reserved.
 #[derive(Clone, Copy, Debug)]
 struct Wall {
     started: Instant,

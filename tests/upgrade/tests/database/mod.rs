@@ -1,4 +1,5 @@
-//! A process of a release beside a current one, which migrates an older schema. Both run on the current messaging and cqrs crates.
+//! A process of a release beside a current one, which migrates an older schema. Both run on the current
+//! messaging and cqrs crates.
 
 use std::sync::Arc;
 

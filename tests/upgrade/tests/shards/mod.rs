@@ -180,7 +180,8 @@ async fn ranges_split_merge_and_move_through_an_upgrade_and_a_rollback() {
             };
             timeout(Duration::from_secs(300), settled).await.unwrap();
         }
-        // Release 0.1.2 could not apply a restore. Once it is gone, the cluster is refused for its data instead.
+        // Release 0.1.2 could not apply a restore. Once it is gone, the cluster is refused for its data
+        // instead.
         let path = directory.path().join(writes.to_string());
         if cluster.released.len() < 2 {
             let local = cluster.current[&2].client();

@@ -7,8 +7,8 @@ use super::super::super::value::Value;
 use super::super::{Access, Anomaly, AnomalyKind, Status, Transaction, contradiction};
 use super::{REPORTED_MAX, items};
 
-/// Reports reads of aborted appends and removes those items from the reads. Such an item can stay or vanish, so it says
-/// nothing about the version order.
+/// Reports reads of aborted appends and removes those items from the reads. Such an item can stay or vanish,
+/// so it says nothing about the version order.
 pub(super) fn without_aborted(transactions: &[Transaction]) -> (Cow<'_, [Transaction]>, Vec<Anomaly>) {
     let aborted = aborted(transactions);
     let mut clean = Cow::Borrowed(transactions);

@@ -22,8 +22,8 @@ impl<'a> Known<'a> {
         self.own.iter().all(|own| rest.any(|item| item == *own))
     }
 
-    /// Whether `read` is the last read followed by the transaction's appends since. Without an earlier read, it must
-    /// end in those appends.
+    /// Whether `read` is the last read followed by the transaction's appends since. Without an earlier read,
+    /// it must end in those appends.
     fn agrees(&self, read: &[Value]) -> bool {
         let (base, appended) = match self.base {
             Some((base, appended)) => (base, &self.own[appended..]),

@@ -38,8 +38,8 @@ impl Choices {
             + self.entries * 2 * size_of::<Pair>()
     }
 
-    /// Given write orders that cannot all hold, reverses the latest free choice behind them and returns the new order.
-    /// If there is no such choice, returns the transactions that are involved.
+    /// Given write orders that cannot all hold, reverses the latest free choice behind them and returns the
+    /// new order. If there is no such choice, returns the transactions that are involved.
     pub(super) fn reverse_one(
         &mut self,
         reasons: &[Pair],

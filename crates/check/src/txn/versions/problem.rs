@@ -17,8 +17,8 @@ pub(super) struct Problem {
     pub(super) reads: Vec<Vec<usize>>,
     /// The events that precede each event in any order of writes.
     pub(super) before: Vec<Vec<usize>>,
-    /// The commit events of acknowledged transactions, in time order. One with an unknown outcome happens only if
-    /// another depends on it.
+    /// The commit events of acknowledged transactions, in time order. One with an unknown outcome happens
+    /// only if another depends on it.
     pub(super) commits: Vec<usize>,
 }
 

@@ -11,8 +11,8 @@ use crate::Error;
 
 /// The settings of a [`JetStream`](super::JetStream) store.
 ///
-/// With the `serde` feature it is read from the fields `name`, which is required, `timeout` (text such as `"30s"`),
-/// `replicas` and `bytes_max`. An unknown field is an error.
+/// With the `serde` feature it is read from the fields `name`, which is required, `timeout` (text such as
+/// `"30s"`), `replicas` and `bytes_max`. An unknown field is an error.
 #[derive(Clone, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
 pub struct JetStreamConfig {
@@ -47,7 +47,8 @@ impl JetStreamConfig {
 
     /// Sets the number of servers that store each commit: 1 to 5. With 3, one server can fail.
     ///
-    /// By default, a new store has 3 on a cluster and 1 on a single server, and an existing store may have any number.
+    /// By default, a new store has 3 on a cluster and 1 on a single server, and an existing store may have
+    /// any number.
     #[must_use]
     pub fn with_replicas(self, replicas: usize) -> Self {
         Self { replicas: Some(replicas), ..self }
@@ -61,10 +62,11 @@ impl JetStreamConfig {
         Self { timeout, ..self }
     }
 
-    /// Sets the size limit of a new store: at least 1 MiB. Appends beyond it fail with [`Error::Full`]. Default: none.
+    /// Sets the size limit of a new store: at least 1 MiB. Appends beyond it fail with [`Error::Full`].
+    /// Default: none.
     ///
-    /// A NATS account with `max_bytes_required` needs it, and reserves it for each of the two streams. An existing
-    /// store keeps its limit, which is the `max_bytes` of its streams.
+    /// A NATS account with `max_bytes_required` needs it, and reserves it for each of the two streams. An
+    /// existing store keeps its limit, which is the `max_bytes` of its streams.
     #[must_use]
     pub fn with_bytes_max(self, bytes_max: u64) -> Self {
         Self { bytes_max: Some(bytes_max), ..self }

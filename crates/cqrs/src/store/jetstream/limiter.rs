@@ -64,7 +64,8 @@ impl Limiter {
         self.api.retry(&subject, Retry::Always, offer).await.map_err(write_error)
     }
 
-    /// Offers a commit as the successor of the one at position `last`, and returns the commit that became that.
+    /// Offers a commit as the successor of the one at position `last`, and returns the commit that became
+    /// that.
     async fn offer(
         &self,
         subject: &str,
@@ -75,9 +76,9 @@ impl Limiter {
         let body = commit.to_bytes();
         let mut headers = HeaderMap::new();
         headers.insert(NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, last.to_string());
-        // Clustered servers up to 2.9.20 check the expected sequence only before they replicate a message, so two
-        // concurrent appends can both pass. Equal message IDs make the server drop the second of them. They also find
-        // headers by substring search, so an ID must not be able to spell a header's name.
+        // Clustered servers up to 2.9.20 check the expected sequence only before they replicate a message, so
+        // two concurrent appends can both pass. Equal message IDs make the server drop the second of them.
+        // They also find headers by substring search, so an ID must not be able to spell a header's name.
         let id = format!("{subject}.{last}").replace('-', "%2D");
         let mut is_full = false;
         if is_sized {
@@ -90,7 +91,8 @@ impl Limiter {
             let mut with_id = headers.clone();
             with_id.insert(NATS_MESSAGE_ID, id);
             let mut stored = self.api.try_publish(subject, &with_id, body.clone().into()).await?;
-            // A refused append can leave its ID reserved. The servers that reserve IDs check sequences correctly.
+            // A refused append can leave its ID reserved. The servers that reserve IDs check sequences
+            // correctly.
             if matches!(stored, Stored::Reserved) {
                 stored = self.api.try_publish(subject, &headers, body.into()).await?;
             }

@@ -43,9 +43,9 @@ use search::Search;
 /// # }
 /// ```
 ///
-/// Calls are retried through a reconnection or a leader change, up to the [timeout](JetStreamConfig::with_timeout).
-/// A retried append is stored once. Loading an aggregate takes a request for each commit since its snapshot, and sends
-/// them concurrently.
+/// Calls are retried through a reconnection or a leader change, up to the
+/// [timeout](JetStreamConfig::with_timeout). A retried append is stored once. Loading an aggregate takes a
+/// request for each commit since its snapshot, and sends them concurrently.
 #[derive(Debug)]
 pub struct JetStream {
     api: Arc<Api>,
@@ -57,12 +57,13 @@ pub struct JetStream {
 }
 
 impl JetStream {
-    /// Creates the store's two JetStream streams, or checks those that exist. It takes a [`Connection`] or an async-nats
-    /// client.
+    /// Creates the store's two JetStream streams, or checks those that exist. It takes a [`Connection`] or an
+    /// async-nats client.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a bad setting, or if an existing stream belongs to something else, has another number
-    /// of replicas than was set, or could discard events. [`Error::Storage`] if the server refuses or does not answer in time.
+    /// [`Error::Invalid`] for a bad setting, or if an existing stream belongs to something else, has another
+    /// number of replicas than was set, or could discard events. [`Error::Storage`] if the server refuses or
+    /// does not answer in time.
     pub async fn open(connection: impl Into<Connection>, config: JetStreamConfig) -> Result<Self, Error> {
         config.validate()?;
         let api = Api::new(connection.into(), config.timeout.min(REQUEST_TIMEOUT), config.timeout);
@@ -141,8 +142,9 @@ impl Backend for JetStream {
         let subject = self.subject(commit.stream());
         let bytes = commit.to_bytes().len();
         self.check_size(bytes)?;
-        // At `max_bytes`, older servers leave their overhead out when they admit a message, and then delete the oldest
-        // one to fit it in. So the client checks the size, and makes the append fail if another has come between.
+        // At `max_bytes`, older servers leave their overhead out when they admit a message, and then delete
+        // the oldest one to fit it in. So the client checks the size, and makes the append fail if another
+        // has come between.
         let can_delete = !self.api.is_at_least([2, 10, 5]);
         let info = async {
             if can_delete || commit.expected_version() == 0 { self.info().await.map(Some) } else { Ok(None) }

@@ -1,7 +1,7 @@
 //! Finds an aggregate's commits with concurrent requests.
 //!
-//! The server can only return the first commit from a position on. The versions of two commits tell how many events are
-//! missing between them, so each round asks at about that many positions in each gap.
+//! The server can only return the first commit from a position on. The versions of two commits tell how many
+//! events are missing between them, so each round asks at about that many positions in each gap.
 
 use std::collections::BTreeMap;
 

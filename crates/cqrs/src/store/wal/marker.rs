@@ -1,4 +1,5 @@
-//! Marks the end of the log a second after a write, so that an idle store's last commit cannot pass for a torn write.
+//! Marks the end of the log a second after a write, so that an idle store's last commit cannot pass for a
+//! torn write.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};

@@ -21,9 +21,9 @@ use state::{State, Write};
 
 /// The embedded, durable backend. An append returns after its sync, and concurrent appends share one.
 ///
-/// The directory stays locked until the store is [closed](crate::EventStore::close), or until the last handle,
-/// including those in repositories and projectors, is dropped.
-/// After a failed write or sync, further writes fail until the store is reopened.
+/// The directory stays locked until the store is [closed](crate::EventStore::close), or until the last
+/// handle, including those in repositories and projectors, is dropped. After a failed write or sync, further
+/// writes fail until the store is reopened.
 pub struct Wal<D: Disk> {
     shared: Arc<Shared<D>>,
     calls: Arc<Semaphore>,
@@ -44,18 +44,20 @@ type Reply = oneshot::Sender<Result<u64, Error>>;
 impl Wal<quorate_wal::Directory> {
     /// Opens or creates the store in a directory of its own. It reads all commits to build its index.
     ///
-    /// After the first start, use [`open_existing`](Self::open_existing), so that a missing volume is an error.
+    /// After the first start, use [`open_existing`](Self::open_existing), so that a missing volume is an
+    /// error.
     ///
     /// # Errors
-    /// [`Error::Storage`] if the directory is in use, unreadable or damaged, or as [`with_log`](Self::with_log).
+    /// [`Error::Storage`] if the directory is in use, unreadable or damaged, or as
+    /// [`with_log`](Self::with_log).
     pub async fn open(directory: impl AsRef<std::path::Path>) -> Result<Self, Error> {
         let directory = directory.as_ref().to_owned();
         let open = move || Self::with_log(Log::open(directory).map_err(state::not_done)?);
         spawn_blocking(open).await.map_err(|error| Error::storage(Outcome::NotDone, error))?
     }
 
-    /// Like [`open`](Self::open), but fails with [`Error::Invalid`] instead of creating a store. An unmounted or wiped
-    /// volume then cannot pass for a store without events.
+    /// Like [`open`](Self::open), but fails with [`Error::Invalid`] instead of creating a store. An unmounted
+    /// or wiped volume then cannot pass for a store without events.
     pub async fn open_existing(directory: impl AsRef<std::path::Path>) -> Result<Self, Error> {
         let directory = directory.as_ref();
         if !directory.join("store").try_exists().map_err(|error| Error::storage(Outcome::NotDone, error))? {
@@ -67,7 +69,8 @@ impl Wal<quorate_wal::Directory> {
 }
 
 impl<D: Disk> Wal<D> {
-    /// Takes over an open log, such as one with other limits or on a simulated disk. It blocks while it reads the log.
+    /// Takes over an open log, such as one with other limits or on a simulated disk. It blocks while it reads
+    /// the log.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the log holds other data, or [`Error::Storage`].
@@ -177,7 +180,8 @@ impl<D: Disk> Backend for Wal<D> {
     async fn close(&self) -> Result<(), Error> {
         let shared = self.shared.clone();
         let task = spawn_blocking(move || {
-            // The guard outlives the log, so that a concurrent `close` also returns only once the directory is free.
+            // The guard outlives the log, so that a concurrent `close` also returns only once the directory
+            // is free.
             let mut state = shared.state.lock().unwrap_or_else(PoisonError::into_inner);
             state.take().map_or(Ok(()), State::close)
         });

@@ -1,8 +1,8 @@
 //! The layout of an event store in a log.
 //!
-//! Log stream 0 has the format marker as its state and one record for each commit, whose index is the position. A
-//! commit is one record because a crash can cut a sync between records. Each other log stream holds one value: the
-//! key is its state, and the value is its last record.
+//! Log stream 0 has the format marker as its state and one record for each commit, whose index is the
+//! position. A commit is one record because a crash can cut a sync between records. Each other log stream
+//! holds one value: the key is its state, and the value is its last record.
 
 use std::collections::BTreeMap;
 
@@ -70,7 +70,8 @@ impl<D: Disk> State<D> {
         let staged: Vec<_> = writes.iter().map(stage).collect();
         let Err(error) = self.sync() else { return staged };
         let error = convert(Outcome::Unknown, error);
-        // A conflict may be with a commit that is now in doubt, but the conflicting write is not done either way.
+        // A conflict may be with a commit that is now in doubt, but the conflicting write is not done either
+        // way.
         staged.into_iter().map(|result| result.and(Err(error.clone()))).collect()
     }
 

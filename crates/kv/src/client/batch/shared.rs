@@ -1,4 +1,5 @@
-//! One batch, which any of its callers drives. `futures::Shared` would lose a wake-up if the caller that is polling it is then dropped.
+//! One batch, which any of its callers drives. `futures::Shared` would lose a wake-up if the caller that is
+//! polling it is then dropped.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -100,7 +101,8 @@ impl Batch {
         matches!(*lock(&self.stage), Stage::Done(_))
     }
 
-    /// Ends the batch and its retries. An unsent call is then not done, and a sent call has an unknown outcome.
+    /// Ends the batch and its retries. An unsent call is then not done, and a sent call has an unknown
+    /// outcome.
     pub(super) fn stop(&self) {
         let mut stage = lock(&self.stage);
         let replies = match *stage {
@@ -171,7 +173,8 @@ async fn send(kind: Kind, client: Client<Store>, requests: Packed) -> Result<Pac
     };
     match result {
         Ok(StoreReply(Reply::Batch(replies))) => Ok(replies),
-        // This server is damaged, has a lower limit, or is of a cluster that was restored from an older backup.
+        // This server is damaged, has a lower limit, or is of a cluster that was restored from an older
+        // backup.
         Ok(StoreReply(Reply::Refused(_)))
         | Err(ClientError::VersionRequired(_) | ClientError::TooLarge(_) | ClientError::Codec(_)) => {
             Ok(Packed::default())

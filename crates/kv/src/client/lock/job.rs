@@ -1,6 +1,7 @@
 //! Work that runs in one process at a time: a singleton task, or a task that runs once for each interval.
 //!
-//! Each process starts the same [`Job`]. The processes wait for one [lock](crate::lock), and its holder runs the task.
+//! Each process starts the same [`Job`]. The processes wait for one [lock](crate::lock), and its holder runs
+//! the task.
 //!
 //! ```
 //! use std::time::Duration;
@@ -25,12 +26,14 @@
 //!
 //! # Cancellation and fencing
 //!
-//! The runner cancels the task by dropping its future. It does so before the lock can pass to another process: when the runner
-//! shuts down, and when it has failed to renew the lock's lease. Work that the task has spawned is not cancelled.
+//! The runner cancels the task by dropping its future. It does so before the lock can pass to another
+//! process: when the runner shuts down, and when it has failed to renew the lock's lease. Work that the task
+//! has spawned is not cancelled.
 //!
-//! A process that is paused, or a task that blocks its thread, cannot be cancelled in time. A request that was already sent
-//! cannot be called back either. So guard each write to this store with [`Run::is_held`], and send [`Run::token`] to any other
-//! resource, which must refuse a token below the highest that it has seen.
+//! A process that is paused, or a task that blocks its thread, cannot be cancelled in time. A request that
+//! was already sent cannot be called back either. So guard each write to this store with [`Run::is_held`],
+//! and send [`Run::token`] to any other resource, which must refuse a token below the highest that it has
+//! seen.
 //!
 //! # Failures
 //!
@@ -45,17 +48,18 @@
 //! | A run takes longer than the job's [timeout](Job::with_timeout). | It is cancelled, and counts as failed. |
 //! | The store is full. | Jobs go on, because their records are [exempt from the limit](crate::manual::operations#capacity). A task's own writes are not. |
 //!
-//! A process can crash after its task has succeeded and before it has recorded that. Each run therefore happens at least once.
-//! Use the run's number as an idempotency key.
+//! A process can crash after its task has succeeded and before it has recorded that. Each run therefore
+//! happens at least once. Use the run's number as an idempotency key.
 //!
-//! A run is *overdue* if it has not succeeded within the job's timeout after it was due. Without a timeout, it has one interval. That
-//! time goes on through repeats and restarts. The holder of the lock reports an overdue run in its [`JobStatus`], in its health and in
-//! the metric `quorate_kv_job_overdue`.
+//! A run is *overdue* if it has not succeeded within the job's timeout after it was due. Without a timeout,
+//! it has one interval. That time goes on through repeats and restarts. The holder of the lock reports an
+//! overdue run in its [`JobStatus`], in its health and in the metric `quorate_kv_job_overdue`.
 //!
 //! # Keys
 //!
-//! A job keeps its lock and its schedule under `quorate/jobs/`. It does not use the wall clock, so it cannot run at a time of day.
-//! The schedule is on the store's replicated clock, so time during which the store has no leader may not count towards an interval.
+//! A job keeps its lock and its schedule under `quorate/jobs/`. It does not use the wall clock, so it cannot
+//! run at a time of day. The schedule is on the store's replicated clock, so time during which the store has
+//! no leader may not count towards an interval.
 
 mod report;
 mod runner;
@@ -91,7 +95,8 @@ pub struct Job {
 }
 
 impl Job {
-    /// Keeps `task` running in one process. A task that returns is started again after a pause, in any process.
+    /// Keeps `task` running in one process. A task that returns is started again after a pause, in any
+    /// process.
     #[doc(alias("leader task", "leader election"))]
     pub fn singleton<F>(name: impl Into<String>, task: impl Fn(Run) -> F + Send + Sync + 'static) -> Self
     where
@@ -108,8 +113,8 @@ impl Job {
 
     /// Runs `task` once for each `interval`, of 100 ms to 365 days, across all processes.
     ///
-    /// The first run starts at once. Each further run starts one interval after the start of the last successful run. That also
-    /// holds after a deploy that changes the interval.
+    /// The first run starts at once. Each further run starts one interval after the start of the last
+    /// successful run. That also holds after a deploy that changes the interval.
     #[doc(alias("cron", "periodic", "schedule"))]
     pub fn every<F>(
         name: impl Into<String>,
@@ -124,12 +129,14 @@ impl Job {
 
     /// Sets the time to live of the job's lock: 100 ms to 365 days. Default 10 s.
     ///
-    /// A shorter time replaces a crashed process sooner. A longer time lets the task run on through a longer outage of the store.
+    /// A shorter time replaces a crashed process sooner. A longer time lets the task run on through a longer
+    /// outage of the store.
     pub fn with_ttl(self, ttl: Duration) -> Self {
         Self { ttl, ..self }
     }
 
-    /// Cancels a run that takes longer than `timeout`, of 100 ms to 365 days. The run then counts as failed, and is repeated.
+    /// Cancels a run that takes longer than `timeout`, of 100 ms to 365 days. The run then counts as failed,
+    /// and is repeated.
     ///
     /// By default there is no timeout, so a run that hangs is only reported as [overdue](self#failures).
     pub fn with_timeout(self, timeout: Duration) -> Self {
@@ -193,14 +200,16 @@ pub struct Run {
 }
 
 impl Run {
-    /// The number of an interval job's run, from 1. A repeated run has the same number. For a singleton it is 0.
+    /// The number of an interval job's run, from 1. A repeated run has the same number. For a singleton it
+    /// is 0.
     ///
     /// A restore of the store takes the numbers back to the time of the backup.
     pub fn number(&self) -> u64 {
         self.number
     }
 
-    /// The [fencing token](crate::lock::Lock::token). Consecutive runs in one process can have the same token.
+    /// The [fencing token](crate::lock::Lock::token). Consecutive runs in one process can have the same
+    /// token.
     pub fn token(&self) -> Revision {
         self.token
     }

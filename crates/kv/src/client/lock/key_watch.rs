@@ -10,8 +10,8 @@ use tokio::task::JoinSet;
 use super::{Claim, through_outages};
 use crate::{Keys, Kv, LeaseId};
 
-/// Follows a claim's key from the first wait on, so that a lock which nobody asks causes no traffic. A task does that, because a
-/// caller may wait many times, each too briefly for a round trip.
+/// Follows a claim's key from the first wait on, so that a lock which nobody asks causes no traffic. A task
+/// does that, because a caller may wait many times, each too briefly for a round trip.
 #[derive(Debug)]
 pub(super) struct KeyWatch {
     /// The runtime that renews the lease.

@@ -1,4 +1,5 @@
-//! The task of a mirror. It scans the keys, watches them from the scan's revision, and starts over if the watch cannot go on.
+//! The task of a mirror. It scans the keys, watches them from the scan's revision, and starts over if the
+//! watch cannot go on.
 
 use std::convert::Infallible;
 use std::pin::pin;

@@ -1,7 +1,8 @@
 //! Lets a scan outlast the history of its revision.
 //!
-//! The scan reads its pages at a later revision, the base, which moves forward with the store. For each unread key that has
-//! changed up to the base, the overlay keeps the entry that the key had at the scan's revision, and puts it back into the page.
+//! The scan reads its pages at a later revision, the base, which moves forward with the store. For each
+//! unread key that has changed up to the base, the overlay keeps the entry that the key had at the scan's
+//! revision, and puts it back into the page.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +44,8 @@ impl Overlay {
         self.from.0 - 1
     }
 
-    /// Moves the base up to the target, while there is room for the changes of the unread `keys`. It is cancel safe.
+    /// Moves the base up to the target, while there is room for the changes of the unread `keys`. It is
+    /// cancel safe.
     pub(super) async fn follow(
         &mut self,
         kv: &Kv,
@@ -83,7 +85,8 @@ impl Overlay {
 
     /// Turns a page of the base into one of the scan's revision, with at most `limit` entries.
     pub(super) fn apply(&mut self, page: &mut ScanPage, limit: u64) {
-        // The base only has to outrun the writes, so a scan of the past catches up by about one query for each page.
+        // The base only has to outrun the writes, so a scan of the past catches up by about one query for
+        // each page.
         let written = page.current.saturating_sub(std::mem::replace(&mut self.current, page.current));
         self.target = page.current.min(self.target.max(self.base()) + (2 * written).max(1));
         if self.entries.is_empty() {

@@ -1,9 +1,9 @@
 //! Verifies each block before redb sees it, because redb trusts what it reads.
 //!
-//! The file starts with two copies of the header. Groups follow, each a block of checksums and the 1,024 pages that it
-//! covers. A crash can leave only free pages with a wrong checksum: redb never overwrites a page in use, and a two-phase
-//! commit syncs new pages before the header names them. Rewriting a block of checksums leaves the bytes for the pages in
-//! use as they were.
+//! The file starts with two copies of the header. Groups follow, each a block of checksums and the 1,024
+//! pages that it covers. A crash can leave only free pages with a wrong checksum: redb never overwrites a
+//! page in use, and a two-phase commit syncs new pages before the header names them. Rewriting a block of
+//! checksums leaves the bytes for the pages in use as they were.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -31,7 +31,8 @@ pub(super) struct Blocks {
     damage: Damage,
     state: Arc<Mutex<State>>,
     pub(super) latency: Arc<Latency>,
-    /// The bytes of pages that were written. Relaxed ordering is enough, because the count protects no other memory.
+    /// The bytes of pages that were written. Relaxed ordering is enough, because the count protects no other
+    /// memory.
     written: Arc<AtomicU64>,
 }
 
@@ -57,7 +58,8 @@ struct State {
 #[derive(Debug)]
 struct Group {
     checksums: [[u8; 4]; GROUP],
-    /// The pages that this process has read or written. Only those can be in redb's cache, and no crash has torn them.
+    /// The pages that this process has read or written. Only those can be in redb's cache, and no crash has
+    /// torn them.
     is_known: [bool; GROUP],
     is_dirty: bool,
 }
@@ -114,7 +116,8 @@ impl Blocks {
         }
     }
 
-    /// Rereads about `bytes` of the known pages, and repairs checksums and headers. Returns true at the end of a pass.
+    /// Rereads about `bytes` of the known pages, and repairs checksums and headers. Returns true at the end
+    /// of a pass.
     pub(super) fn scrub(&self, bytes: usize) -> io::Result<bool> {
         self.check_length()?;
         let mut state = self.state();
@@ -172,7 +175,8 @@ impl Blocks {
         Err(self.damage.report(format!("the block at {} fails its checksum", page_offset(page))))
     }
 
-    /// Later formats must keep the magic, the version and the checksum in place, or they would pass for damage.
+    /// Later formats must keep the magic, the version and the checksum in place, or they would pass for
+    /// damage.
     fn read_header(&self, copy: u64) -> io::Result<Option<Vec<u8>>> {
         let mut block = vec![0; BLOCK];
         self.read_at(copy * BLOCK as u64, &mut block)?;
@@ -195,7 +199,8 @@ impl Blocks {
         if let Some(group) = self.state().groups.get_mut(&number) {
             return Ok(work(group));
         }
-        // Other reads go on meanwhile. A write loads a group before it changes the group, so the first copy is current.
+        // Other reads go on meanwhile. A write loads a group before it changes the group, so the first copy
+        // is current.
         let mut group =
             Box::new(Group { checksums: [[0; 4]; GROUP], is_known: [false; GROUP], is_dirty: false });
         self.read_at(group_offset(number), group.checksums.as_flattened_mut())?;
@@ -204,7 +209,8 @@ impl Blocks {
 
     /// Returns false if the pages from `first` on already have this content.
     ///
-    /// In a transaction that outgrows its cache, redb writes each leaf once to make room, and again, unchanged, when it commits.
+    /// In a transaction that outgrows its cache, redb writes each leaf once to make room, and again,
+    /// unchanged, when it commits.
     fn note_unsynced(&self, first: u64, hashes: &[u64]) -> bool {
         let mut state = self.state();
         let mut is_new = false;
@@ -216,7 +222,8 @@ impl Blocks {
 
     /// Writes the changed blocks of checksums without holding the lock, which each read of a page needs.
     ///
-    /// Only the thread that syncs changes checksums. A group stays dirty until it is written, so the scrub leaves it alone.
+    /// Only the thread that syncs changes checksums. A group stays dirty until it is written, so the scrub
+    /// leaves it alone.
     fn write_checksums(&self) -> io::Result<()> {
         let dirty = Vec::from_iter(
             self.state().groups.iter().filter_map(|(number, group)| group.is_dirty.then_some(*number)),
@@ -312,8 +319,8 @@ impl StorageBackend for Blocks {
         self.file.set_len(file_length(length))
     }
 
-    /// A crash tears at most one copy of the header. Both are current on return, so damage to one brings back no commit
-    /// whose pages have been reused.
+    /// A crash tears at most one copy of the header. Both are current on return, so damage to one brings back
+    /// no commit whose pages have been reused.
     fn sync_data(&self) -> io::Result<()> {
         self.damage.check()?;
         self.write_checksums()?;
@@ -339,7 +346,8 @@ impl StorageBackend for Blocks {
     }
 }
 
-/// Splits an access at the ends of groups, into each part's first page and its bytes. Page 0 follows redb's header.
+/// Splits an access at the ends of groups, into each part's first page and its bytes. Page 0 follows redb's
+/// header.
 fn runs(offset: u64, length: usize) -> io::Result<impl Iterator<Item = (u64, std::ops::Range<usize>)>> {
     if offset == 0 || (offset | length as u64) % BLOCK as u64 != 0 {
         return Err(io::Error::other("this version of redb accesses parts of pages, which is not supported"));

@@ -17,11 +17,12 @@ use crate::store::tables::invalid;
 
 pub(super) struct Files {
     pub(super) path: PathBuf,
-    /// Its lock lasts while the store's file is replaced. It is empty until the store has a checkpoint, so that repeated
-    /// starts do not make a wrong path a known one.
+    /// Its lock lasts while the store's file is replaced. It is empty until the store has a checkpoint, so
+    /// that repeated starts do not make a wrong path a known one.
     marker: Locked,
     pub(super) was_marked: bool,
-    /// Whether the marker is not empty. Relaxed ordering is enough, because the flag protects no other memory.
+    /// Whether the marker is not empty. Relaxed ordering is enough, because the flag protects no other
+    /// memory.
     has_held_data: AtomicBool,
 }
 
@@ -187,8 +188,8 @@ impl Locked {
         }
     }
 
-    /// A file that has lost its start counts as ours only beside a marker, and an overwritten one only if a store has
-    /// held data there.
+    /// A file that has lost its start counts as ours only beside a marker, and an overwritten one only if a
+    /// store has held data there.
     pub(super) fn format(&self, is_marked: bool, has_held_data: bool, damage: &Damage) -> io::Result<Format> {
         let mut start = vec![0; self.len()?.min(2 * BLOCK as u64) as usize];
         self.read(0, &mut start)?;
@@ -232,7 +233,8 @@ impl StorageBackend for Locked {
         self.backend.sync_data()
     }
 
-    /// Syncs along the way, because one large sync at the end of a flush would hold up the syncs of Raft's log on the same disk.
+    /// Syncs along the way, because one large sync at the end of a flush would hold up the syncs of Raft's
+    /// log on the same disk.
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         if self.unsynced.fetch_add(data.len(), Ordering::Relaxed) >= UNSYNCED_BYTES_MAX {
             self.sync_data()?;

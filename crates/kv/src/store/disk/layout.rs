@@ -45,13 +45,15 @@ impl Redb {
         let blocks = Blocks::open(file, damage)?;
         let open =
             || redb::Database::builder().set_cache_size(cache_bytes).create_with_backend(blocks.clone());
-        // An outdated header names pages that have been reused. They pass their checksums, but can fail redb's assertions.
+        // An outdated header names pages that have been reused. They pass their checksums, but can fail
+        // redb's assertions.
         let database = catch_unwind(AssertUnwindSafe(open))
             .map_err(|_| damage.report("redb panicked while it opened the file"))?;
         Ok(Self::new(database.map_err(|error| damage.explain(error))?, blocks, damage))
     }
 
-    /// Opens the last commit with an empty cache, and keeps its own writes in memory. The file must not change meanwhile.
+    /// Opens the last commit with an empty cache, and keeps its own writes in memory. The file must not
+    /// change meanwhile.
     pub(super) fn open_copy(
         blocks: Blocks,
         verify: bool,
@@ -65,7 +67,8 @@ impl Redb {
         Ok(Self::new(database.map_err(|error| damage.explain(error))?, blocks, damage))
     }
 
-    /// Reads about `bytes` of the tables as a restart would, and returns where to go on. No write may be in progress.
+    /// Reads about `bytes` of the tables as a restart would, and returns where to go on. No write may be in
+    /// progress.
     pub(super) fn reread(&self, start: &Cursor, bytes: usize) -> io::Result<Option<Cursor>> {
         let copy = Self::open_copy(self.blocks.clone(), false, None, &self.damage)?;
         copy.head()?;
@@ -156,7 +159,8 @@ impl Redb {
     pub(super) fn write(&self, buffer: &Buffer, digest: u64, checkpoint: Option<&[u8]>) -> io::Result<()> {
         self.run(|| {
             let mut transaction = self.database.begin_write()?;
-            // Otherwise a restart after a crash would read the whole file. It also commits in two phases, as `Blocks` needs.
+            // Otherwise a restart after a crash would read the whole file. It also commits in two phases, as
+            // `Blocks` needs.
             transaction.set_quick_repair(true);
             self.write_rows(&transaction, buffer)?;
             let head = wire::encode(&(digest, checkpoint.map(Bytes::copy_from_slice)));
@@ -192,7 +196,8 @@ impl Redb {
         Ok(())
     }
 
-    /// Returns `None` while the file stays in format 2. The write that stores the row [`VALUE_LOG`] raises the format.
+    /// Returns `None` while the file stays in format 2. The write that stores the row [`VALUE_LOG`] raises
+    /// the format.
     fn position(
         &self,
         transaction: &redb::WriteTransaction,
@@ -220,7 +225,8 @@ impl Redb {
     /// Drops the rows up to and including `last`.
     fn drop_history(&self, table: &mut Table<'_>, last: &[u8]) -> Result<(), redb::Error> {
         table.retain_in(..=last, |_, _| false)?;
-        // A block is stored under its last row, so the first remaining block can still hold dropped rows. Rewrite it without them.
+        // A block is stored under its last row, so the first remaining block can still hold dropped rows.
+        // Rewrite it without them.
         let first = table.first()?.map(|(key, value)| verified(key.value(), value.value(), &self.damage));
         let rows = first.map(|block| row_block::decode(&block?)).transpose()?.unwrap_or_default();
         Ok(insert_blocks(
@@ -234,8 +240,8 @@ impl Redb {
     }
 }
 
-/// Each write converts a part of a file that began in format 2, in proportion to its own size. So the conversion delays no
-/// start, needs no second file, and continues after a crash.
+/// Each write converts a part of a file that began in format 2, in proportion to its own size. So the
+/// conversion delays no start, needs no second file, and continues after a crash.
 fn write_keys(mut keys: KeyWriter<'_>, buffer: &Buffer) -> Result<Position, redb::Error> {
     let changes = || buffer.range(&[KEYS], &[KEYS + 1]);
     let bytes: usize = changes().map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len)).sum();

@@ -32,12 +32,13 @@ pub struct Summary {
     pub digest: Option<u64>,
 }
 
-/// Reads a store's file, also after a crash, and changes nothing. With `verify` it checks all pages and rows. The pages
-/// of format 1 are always checked. `progress` gets the bytes read so far, up to the file's length.
+/// Reads a store's file, also after a crash, and changes nothing. With `verify` it checks all pages and rows.
+/// The pages of format 1 are always checked. `progress` gets the bytes read so far, up to the file's length.
 ///
 /// # Errors
 ///
-/// [`io::ErrorKind::WouldBlock`] if the file is in use. For damage, the error wraps a `StorageError` that `is_corruption`.
+/// [`io::ErrorKind::WouldBlock`] if the file is in use. For damage, the error wraps a `StorageError` that
+/// `is_corruption`.
 pub fn examine(path: &Path, verify: bool, progress: &mut dyn FnMut(u64)) -> io::Result<Summary> {
     let file = Locked::read_only(path)?;
     let (sender, reads) = mpsc::channel();

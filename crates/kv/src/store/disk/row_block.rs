@@ -1,6 +1,7 @@
 //! Adjacent rows of the history or the value log, stored under the key of the last.
 //!
-//! A block has the number of its rows, the start of each, and the rows. A row is its key's length, its key and its value.
+//! A block has the number of its rows, the start of each, and the rows. A row is its key's length, its key
+//! and its value.
 
 use std::io;
 

@@ -117,7 +117,8 @@ impl View for Stored {
     }
 }
 
-/// The rows of a range. Their values lie anywhere in the file, so it fetches several at once while the file is cold.
+/// The rows of a range. Their values lie anywhere in the file, so it fetches several at once while the file
+/// is cold.
 struct ReadAhead<'a> {
     stored: &'a Stored,
     range: redb::Range<'static, Raw, Raw>,

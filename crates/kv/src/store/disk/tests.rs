@@ -34,7 +34,8 @@ use crate::{Keys, Limits, Op, Store, Txn};
 struct Model {
     memory: Store,
     rng: Rng,
-    /// How many commands it has applied. The 60th commits version 2, so that both formats and the conversion occur.
+    /// How many commands it has applied. The 60th commits version 2, so that both formats and the conversion
+    /// occur.
     commands: usize,
     path: PathBuf,
     _directory: TempDir,

@@ -1,8 +1,9 @@
 //! Keeps values out of the tree of keys, as WiscKey does (Lu et al., FAST 2016).
 //!
-//! A random put rewrites a whole leaf of that tree. So a leaf holds only a [`Pointer`] for each key, and one rewritten leaf
-//! serves many puts of a flush. The values are numbered in the order of their writing, and are appended to the table `values`
-//! in blocks. A value keeps its number when its block is rewritten, so reclaiming space changes no pointer.
+//! A random put rewrites a whole leaf of that tree. So a leaf holds only a [`Pointer`] for each key, and one
+//! rewritten leaf serves many puts of a flush. The values are numbered in the order of their writing, and are
+//! appended to the table `values` in blocks. A value keeps its number when its block is rewritten, so
+//! reclaiming space changes no pointer.
 
 mod segments;
 mod writer;
@@ -73,8 +74,8 @@ impl Pointer {
 pub(super) const MISSING: &str = "a value is missing";
 /// The first byte of a pointer. A row's own value starts with the version of its encoding, which is never 0.
 const POINTER: u8 = 0;
-/// The lengths of the values that leave the tree of keys. A shorter value is not worth a second lookup. redb gives a longer
-/// value a leaf of its own, which other puts do not rewrite.
+/// The lengths of the values that leave the tree of keys. A shorter value is not worth a second lookup. redb
+/// gives a longer value a leaf of its own, which other puts do not rewrite.
 const SEPARATED_BYTES: RangeInclusive<usize> = 128..=4000;
 
 #[cfg(test)]

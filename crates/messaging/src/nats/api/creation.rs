@@ -1,8 +1,9 @@
 //! Creating streams and consumers while other clients create or update them.
 //!
-//! Before NATS 2.12.5, a cluster's leader compares a creation with the settings that it has applied, and ignores an
-//! update that it has only proposed. If they are equal, it proposes the creation again, which undoes the update. So
-//! each attempt carries a nonce: it equals no stored settings, and is refused once an update is possible.
+//! Before NATS 2.12.5, a cluster's leader compares a creation with the settings that it has applied, and
+//! ignores an update that it has only proposed. If they are equal, it proposes the creation again, which
+//! undoes the update. So each attempt carries a nonce: it equals no stored settings, and is refused once an
+//! update is possible.
 
 use async_nats::jetstream::ErrorCode;
 use serde::de::DeserializeOwned;
@@ -52,8 +53,8 @@ impl Api {
         }
     }
 
-    /// Whether another creation of the stream may still replace these settings. An older cluster accepts concurrent
-    /// creations and keeps the last one. An update is ordered after all of them.
+    /// Whether another creation of the stream may still replace these settings. An older cluster accepts
+    /// concurrent creations and keeps the last one. An update is ordered after all of them.
     pub(crate) fn may_be_replaced(&self, stored: &StreamConfig) -> bool {
         stored.max_msg_size >= NONCE_MIN && !self.is_at_least([2, 12, 0])
     }
@@ -70,8 +71,8 @@ impl Api {
         let lookup = format!("{kind}.INFO");
         let attempt = || async {
             let body = body(needs_nonce.then(|| crc32fast::hash(self.inbox().as_bytes())));
-            // Of several concurrent creations, a cluster may answer only one. Replicas answer a lookup before they
-            // have a leader, and would then drop an update.
+            // Of several concurrent creations, a cluster may answer only one. Replicas answer a lookup before
+            // they have a leader, and would then drop an update.
             let appeared = async {
                 loop {
                     sleep(PAUSE_MAX).await;

@@ -57,8 +57,8 @@ pub enum Select<'a> {
 pub enum Stored {
     New(u64),
     Duplicate(u64),
-    /// The ID belongs to a publish that is in flight. Clusters of NATS 2.10.14 to 2.11 also keep the ID of one that
-    /// they refused, for the whole deduplication window.
+    /// The ID belongs to a publish that is in flight. Clusters of NATS 2.10.14 to 2.11 also keep the ID of
+    /// one that they refused, for the whole deduplication window.
     Reserved,
     /// An expected sequence number did not match.
     Conflict,
@@ -78,7 +78,8 @@ impl Api {
         Self { connection, prefix, recent: Recent::default(), request_timeout, retry_timeout }
     }
 
-    /// The server closes the connection of a client that exceeds this. It is 0 until the client has connected.
+    /// The server closes the connection of a client that exceeds this. It is 0 until the client has
+    /// connected.
     pub fn payload_max(&self) -> usize {
         self.connection.link.server().payload_max
     }
@@ -183,7 +184,8 @@ impl Api {
         self.retry(subject, retry, attempt).await
     }
 
-    /// Waits until a large message can be sent. Many at once would all time out, and so would the requests behind them.
+    /// Waits until a large message can be sent. Many at once would all time out, and so would the requests
+    /// behind them.
     ///
     /// Wait for the turn and hold it in a task, so that a caller that is not polled cannot keep it.
     pub async fn upload_turn(&self, bytes: usize) -> Result<Option<SemaphorePermit<'_>>> {
@@ -262,7 +264,8 @@ impl Api {
         Ok(found(self.call::<IgnoredAny>(verb, target, body).await)?.is_some())
     }
 
-    /// Waits for the consumer's leader. Until a new consumer has one, its replicas answer with counts of zero.
+    /// Waits for the consumer's leader. Until a new consumer has one, its replicas answer with counts of
+    /// zero.
     pub(crate) async fn consumer(&self, stream: &str, consumer: &str) -> Result<Option<ConsumerInfo>> {
         let target = format!("{stream}.{consumer}");
         let subject = self.subject("CONSUMER.INFO", &target);
@@ -356,7 +359,8 @@ impl Api {
     async fn try_call<T: DeserializeOwned>(&self, verb: &str, target: &str, body: &Value) -> Result<T> {
         let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
         let stream = target.split('.').next().unwrap_or(target);
-        // A cluster turns a repeated creation into a lookup, which may reach a server that lacks the stream so far.
+        // A cluster turns a repeated creation into a lookup, which may reach a server that lacks the stream
+        // so far.
         let is_creation = verb == "STREAM.CREATE";
         match parse(&self.request(&self.subject(verb, target), None, body).await?) {
             Err(failure)

@@ -1,7 +1,7 @@
 //! Streams and consumers that may have just been created.
 //!
-//! A cluster confirms a creation before all of its servers have applied it. Until they have, one of them can answer that
-//! the stream or consumer does not exist.
+//! A cluster confirms a creation before all of its servers have applied it. Until they have, one of them can
+//! answer that the stream or consumer does not exist.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

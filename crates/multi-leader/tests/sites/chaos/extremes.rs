@@ -1,5 +1,5 @@
-//! Conditions that are rare in production: clocks that are days apart, records and repairs beyond their caps, many
-//! restarts, and corrupt records that cannot be repaired because a site is dead.
+//! Conditions that are rare in production: clocks that are days apart, records and repairs beyond their caps,
+//! many restarts, and corrupt records that cannot be repaired because a site is dead.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -72,8 +72,8 @@ impl Extremes {
         Ok(())
     }
 
-    /// The last site is dead, which leaves each topology connected. Site 2 has missed changes of the records that are
-    /// corrupt at one end of its link to site 1. Later keys must still reach all live sites.
+    /// The last site is dead, which leaves each topology connected. Site 2 has missed changes of the records
+    /// that are corrupt at one end of its link to site 1. Later keys must still reach all live sites.
     pub(super) fn damage_beside_a_dead_site(
         &mut self,
         world: &mut Sites,

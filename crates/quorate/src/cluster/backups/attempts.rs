@@ -1,7 +1,8 @@
 //! The names that the attempts of the current run have given their backups.
 //!
-//! A run is repeated if its node fails before it has recorded the run. A restore repeats the run that wrote its backup. A name is stored
-//! before its backup is written, so in both cases the repeat can find the run's backup.
+//! A run is repeated if its node fails before it has recorded the run. A restore repeats the run that wrote
+//! its backup. A name is stored before its backup is written, so in both cases the repeat can find the run's
+//! backup.
 
 use quorate_kv::lock::job::Run;
 use quorate_kv::{Error, Kv, Op, Txn};
@@ -41,5 +42,6 @@ impl Attempts {
 
 /// The run's number and the names of its backups, separated by spaces.
 const KEY: &str = "quorate/backups/attempts";
-/// An attempt that has completed its backup is followed only by those of nodes with another directory, so only the latest names matter.
+/// An attempt that has completed its backup is followed only by those of nodes with another directory, so
+/// only the latest names matter.
 const NAMES_MAX: usize = 32;

@@ -1,7 +1,8 @@
 //! The directory of scheduled backups.
 //!
-//! A backup is the folder `TIME-CLUSTER-SERIES`. Its name ends in `.partial` while it is written, and in `.pending` until it is uploaded.
-//! Anything else in the directory, such as the backups of another cluster or series, is left alone.
+//! A backup is the folder `TIME-CLUSTER-SERIES`. Its name ends in `.partial` while it is written, and in
+//! `.pending` until it is uploaded. Anything else in the directory, such as the backups of another cluster or
+//! series, is left alone.
 
 use std::cmp::Reverse;
 use std::fs;
@@ -71,8 +72,8 @@ impl Folder {
         .await
     }
 
-    /// Marks a draft as complete. It replaces an earlier backup whose upload has failed, so failing uploads neither fill the disk nor
-    /// push older backups out.
+    /// Marks a draft as complete. It replaces an earlier backup whose upload has failed, so failing uploads
+    /// neither fill the disk nor push older backups out.
     pub(super) async fn set_pending(&self, draft: &mut Draft) -> Result<Backup, BoxError> {
         let pending = self.directory.join(format!("{}{PENDING}", draft.name));
         let partial = std::mem::replace(&mut draft.path, pending.clone());
@@ -107,7 +108,8 @@ impl Folder {
         Ok(complete.await?.into_iter().find(|name| names.contains(name)))
     }
 
-    /// Deletes the oldest backups beyond `keep`, and the incomplete ones. `newest` counts as the newest, whatever its time.
+    /// Deletes the oldest backups beyond `keep`, and the incomplete ones. `newest` counts as the newest,
+    /// whatever its time.
     pub(super) async fn prune(
         &self,
         keep: usize,
@@ -181,8 +183,8 @@ pub(super) fn time_of(name: &str) -> String {
 
 /// The age of a backup that began at `time`, which has the form of RFC 3339.
 ///
-/// A time in the future means that a clock is wrong. The size of the error counts as age, so that such a backup neither silences the alert
-/// nor takes the place of later backups.
+/// A time in the future means that a clock is wrong. The size of the error counts as age, so that such a
+/// backup neither silences the alert nor takes the place of later backups.
 pub(super) fn age(time: &str, now: SystemTime) -> Option<Duration> {
     let began = humantime::parse_rfc3339(time).ok()?;
     Some(now.duration_since(began).unwrap_or_else(|ahead| ahead.duration()))

@@ -1,4 +1,5 @@
-//! The life cycle of a service that is one Raft group. The key-value store, state machines and the registry share it.
+//! The life cycle of a service that is one Raft group. The key-value store, state machines and the registry
+//! share it.
 //!
 //! Raft's autopilot replaces lost members, and keeps `size` voters.
 
@@ -57,8 +58,8 @@ pub(super) trait GroupServer: Replicated + 'static {
 }
 
 impl Cluster {
-    /// Admits a service that is one Raft group, and restores its backup if the directory has one. It is boxed, so that it
-    /// is compiled only in this crate.
+    /// Admits a service that is one Raft group, and restores its backup if the directory has one. It is
+    /// boxed, so that it is compiled only in this crate.
     pub(super) fn admit_group<'a>(
         &'a self,
         name: &'a str,
@@ -176,7 +177,8 @@ impl<S: StateMachine, H: GroupServer> Service for Group<S, H> {
         self.leaders_members().await.is_some_and(|members| can_do_without(&members, self.node.id()))
     }
 
-    /// Moves this node's vote to a spare. The number of voters stays the same, so this needs no agreement on `size`.
+    /// Moves this node's vote to a spare. The number of voters stays the same, so this needs no agreement on
+    /// `size`.
     async fn hand_over(&self) {
         let Some(members) = self.leaders_members().await else { return };
         let Some(spare) = successor(&members, self.node.id()) else { return };
@@ -238,7 +240,8 @@ impl<S: StateMachine, H: GroupServer> Service for Group<S, H> {
     }
 }
 
-/// Whether the group can keep a majority without the node: it has enough voters or a spare that answers, or the node has no vote.
+/// Whether the group can keep a majority without the node: it has enough voters or a spare that answers, or
+/// the node has no vote.
 fn can_do_without(members: &Members, node: NodeId) -> bool {
     members.voters().count() >= FAULT_TOLERANT_VOTERS_MIN
         || members.nodes.iter().any(|member| member.role == MemberRole::Learner && member.lag.is_some())
@@ -251,7 +254,8 @@ fn successor(members: &Members, node: NodeId) -> Option<NodeId> {
     if is_needed { best_spare(members) } else { None }
 }
 
-/// The change that removes the node, unless it is no member. If the group needs the node's vote, a spare takes it over.
+/// The change that removes the node, unless it is no member. If the group needs the node's vote, a spare
+/// takes it over.
 fn removal(members: &Members, node: NodeId, size: usize) -> Result<Option<Change>, BoxError> {
     let Some(member) = members.get(node) else { return Ok(None) };
     if member.lag.is_some() {

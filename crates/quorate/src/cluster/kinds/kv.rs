@@ -14,7 +14,8 @@ use crate::cluster::{Cluster, Error};
 
 /// # A key-value store
 impl Cluster {
-    /// Starts a key-value store with its data on disk. Its first calls wait for the other nodes, within their timeout.
+    /// Starts a key-value store with its data on disk. Its first calls wait for the other nodes, within their
+    /// timeout.
     ///
     /// ```
     /// use quorate::Cluster;

@@ -1,6 +1,7 @@
 //! The leaderless store, which keeps its data outside the log.
 //!
-//! The store's own autopilot replaces lost members and follows `size`, so that works in a cluster without a Raft service too.
+//! The store's own autopilot replaces lost members and follows `size`, so that works in a cluster without a
+//! Raft service too.
 
 mod file;
 mod member;
@@ -28,21 +29,23 @@ use crate::cluster::{Cluster, Error, Handle};
 
 /// # A leaderless store
 impl Cluster {
-    /// Starts the node's leaderless store, with these keyspaces. The number of replicas follows `size`, up to three. A node keeps the
-    /// zone with which it joined. `quorate-admin quorum` administers the store.
+    /// Starts the node's leaderless store, with these keyspaces. The number of replicas follows `size`, up to
+    /// three. A node keeps the zone with which it joined. `quorate-admin quorum` administers the store.
     ///
-    /// Call it after the other services. Without data it waits until it has found the other nodes, for at most a day, so
-    /// call it beside [`run`](Self::run) while you [add](crate::cluster::Config::adding) it.
+    /// Call it after the other services. Without data it waits until it has found the other nodes, for at
+    /// most a day, so call it beside [`run`](Self::run) while you [add](crate::cluster::Config::adding) it.
     ///
-    /// Its file is `NAME.quorum.redb`, and has a [journal](quorate_replication::storage::RedbOptions::journal).
+    /// Its file is `NAME.quorum.redb`, and has a
+    /// [journal](quorate_replication::storage::RedbOptions::journal).
     ///
-    /// A damaged file is renamed to `NAME.quorum.damaged`, and the node copies the data from its peers. While that file exists, the node
-    /// forms no new store, and further damage is an error. So is damage to the only replica, or to the bytes that say what the file is.
+    /// A damaged file is renamed to `NAME.quorum.damaged`, and the node copies the data from its peers. While
+    /// that file exists, the node forms no new store, and further damage is an error. So is damage to the
+    /// only replica, or to the bytes that say what the file is.
     ///
     /// # Errors
     ///
-    /// As for [`raft`](Self::raft). A node has at most one such store. [`Error::Start`] if the node has records of a keyspace that is
-    /// neither listed nor [retired](QuorumSettings::retire_keyspace).
+    /// As for [`raft`](Self::raft). A node has at most one such store. [`Error::Start`] if the node has
+    /// records of a keyspace that is neither listed nor [retired](QuorumSettings::retire_keyspace).
     #[cfg_attr(docsrs, doc(cfg(feature = "redb")))]
     pub async fn quorum(
         &self,
@@ -119,7 +122,8 @@ impl Cluster {
         let has_data = file.has_data();
         let damaged = file.damaged();
         let await_restore = self.config.await_restore;
-        // The backups of single nodes form a cluster together. An empty node waits for the restored ones, and joins them.
+        // The backups of single nodes form a cluster together. An empty node waits for the restored ones, and
+        // joins them.
         seed.may_bootstrap = may_bootstrap
             && if await_restore {
                 has_data

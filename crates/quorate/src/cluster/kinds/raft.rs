@@ -13,7 +13,8 @@ use crate::cluster::{Cluster, Error};
 
 /// # Your own state machine
 impl Cluster {
-    /// Starts a Raft node with your state machine, which must have an [exact](Schema::exact) or strict schema, and serves its clients.
+    /// Starts a Raft node with your state machine, which must have an [exact](Schema::exact) or strict
+    /// schema, and serves its clients.
     ///
     /// ```
     /// use quorate::Cluster;
@@ -51,15 +52,18 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for a lenient schema or a name that is invalid or in use. [`Error::Start`] if its data cannot be used.
+    /// [`Error::Config`] for a lenient schema or a name that is invalid or in use. [`Error::Start`] if its
+    /// data cannot be used.
     pub async fn raft<S: Service>(&self, name: &str, machine: S) -> Result<Node<S>, Error> {
         self.start_machine(name, machine, |node| Server::start(node, ServerConfig::default().with_admin()))
             .await
     }
 
-    /// Like [`raft`](Self::raft), for a state machine without remote clients. It needs no `Queryable`: read it with [`Node::read`].
+    /// Like [`raft`](Self::raft), for a state machine without remote clients. It needs no `Queryable`: read
+    /// it with [`Node::read`].
     ///
-    /// `quorate-admin` can still administer it. Both methods store the same data, so a later version of the program can use the other.
+    /// `quorate-admin` can still administer it. Both methods store the same data, so a later version of the
+    /// program can use the other.
     ///
     /// ```
     /// use quorate::cluster::{Cluster, Error};

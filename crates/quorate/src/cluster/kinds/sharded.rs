@@ -24,8 +24,9 @@ use crate::cluster::{Cluster, Disagreement, Error, Handle, Replicated};
 
 /// # A sharded service
 impl Cluster {
-    /// Starts the node's sharded service, whose schema must be exact or strict. Each range has three replicas, or `size` if that is less.
-    /// That number rises with `size`, and falls when nodes leave a cluster with a lower `size`.
+    /// Starts the node's sharded service, whose schema must be exact or strict. Each range has three
+    /// replicas, or `size` if that is less. That number rises with `size`, and falls when nodes leave a
+    /// cluster with a lower `size`.
     ///
     /// # Errors
     ///
@@ -40,8 +41,8 @@ impl Cluster {
 
     /// Like [`sharded`](Self::sharded), after `change` has changed its settings, such as `colocation`.
     ///
-    /// If `change` sets `replicas`, to any value, the ranges keep that number whatever `size` is. The field is `usize::MAX`
-    /// until then.
+    /// If `change` sets `replicas`, to any value, the ranges keep that number whatever `size` is. The field
+    /// is `usize::MAX` until then.
     ///
     /// # Errors
     ///
@@ -193,7 +194,8 @@ impl<S: Shard> Service for Sharded<S> {
     }
 }
 
-/// Runs beside the server, because a restore needs the other nodes. The next start resumes one that has not finished.
+/// Runs beside the server, because a restore needs the other nodes. The next start resumes one that has not
+/// finished.
 async fn restore(server: ManagedServer, backup: StagedBackup) {
     let path = backup.path().to_owned();
     let steps = async {

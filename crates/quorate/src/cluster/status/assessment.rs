@@ -33,7 +33,8 @@ pub(super) struct Service<'a> {
     pub(super) copies: usize,
     pub(super) serves: bool,
     pub(super) fault_tolerance: usize,
-    /// Whether `fault_tolerance` counts on a node of an earlier release, of which no report says that it keeps up.
+    /// Whether `fault_tolerance` counts on a node of an earlier release, of which no report says that it
+    /// keeps up.
     is_tolerance_assumed: bool,
 }
 
@@ -82,8 +83,8 @@ impl<'a> Assessment<'a> {
             .expect("each member and each node that answers is listed")
     }
 
-    /// It follows from the reports alone, and is `None` if they do not tell. A node's own stop check also tests the other nodes'
-    /// disks and connections.
+    /// It follows from the reports alone, and is `None` if they do not tell. A node's own stop check also
+    /// tests the other nodes' disks and connections.
     pub(super) fn is_safe_to_stop(&self, node: &Node<'_>) -> Option<bool> {
         // The fault tolerance has already counted a stopping node as failed.
         if !node.state.answers() || node.state == NodeState::Stopping {

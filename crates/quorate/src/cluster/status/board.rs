@@ -34,7 +34,8 @@ struct Posting {
 }
 
 impl Board {
-    /// The result of a survey that begins after this call, so that a script can rely on it. `None` if the node has stopped.
+    /// The result of a survey that begins after this call, so that a script can rely on it. `None` if the
+    /// node has stopped.
     pub(in crate::cluster) async fn current(&self) -> Option<Arc<str>> {
         let mut state = self.state.subscribe();
         let number = state.borrow().begun + 1;
@@ -43,7 +44,8 @@ impl Board {
         state.latest.as_ref().map(|posting| Arc::clone(&posting.json))
     }
 
-    /// Like [`current`](Self::current), but a recent result will do. So viewers do not fill the HTTP server's connections.
+    /// Like [`current`](Self::current), but a recent result will do. So viewers do not fill the HTTP server's
+    /// connections.
     #[cfg(feature = "cluster-http")]
     pub(super) async fn recent(&self) -> Option<Arc<str>> {
         {
@@ -56,7 +58,8 @@ impl Board {
         self.current().await
     }
 
-    /// Runs the surveys. It is not the viewers' work, because a viewer that leaves must not cancel a survey. Dropping it closes the board.
+    /// Runs the surveys. It is not the viewers' work, because a viewer that leaves must not cancel a survey.
+    /// Dropping it closes the board.
     pub(in crate::cluster) async fn serve(
         &self,
         reporter: &Reporter,

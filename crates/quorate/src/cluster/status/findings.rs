@@ -1,4 +1,5 @@
-//! Names what is wrong, and what to do next. A finding follows from the facts in the reports, and never from the text of a reason.
+//! Names what is wrong, and what to do next. A finding follows from the facts in the reports, and never from
+//! the text of a reason.
 
 mod advisories;
 mod problems;
@@ -92,7 +93,8 @@ impl Draft {
     }
 }
 
-/// The problems and then the warnings, each in the order of importance. The same finding in several services is listed once.
+/// The problems and then the warnings, each in the order of importance. The same finding in several services
+/// is listed once.
 pub(super) fn of(assessment: &Assessment<'_>) -> Vec<Finding> {
     let mut merged = Vec::<Draft>::new();
     for draft in problems::of(assessment).into_iter().chain(advisories::of(assessment)) {

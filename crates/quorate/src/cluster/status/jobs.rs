@@ -10,7 +10,8 @@ use quorate_raft::client::operator::report::{JobReport, JobResult};
 use crate::cluster::Handle;
 use crate::cluster::handles::Handles;
 
-/// The number of each job's last failed run. A runner forgets a failure when its pause ends, which is before the retry.
+/// The number of each job's last failed run. A runner forgets a failure when its pause ends, which is before
+/// the retry.
 #[derive(Default)]
 pub(super) struct FailedRuns(Mutex<BTreeMap<String, u64>>);
 

@@ -1,4 +1,5 @@
-//! What this node says about itself. A stalled disk or a busy service leaves a gap in the report, and does not hold it up.
+//! What this node says about itself. A stalled disk or a busy service leaves a gap in the report, and does
+//! not hold it up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
@@ -30,7 +31,8 @@ pub(in crate::cluster) struct Reporter {
     lifecycle: Lifecycle,
     address: Option<String>,
     started: Instant,
-    /// The services that have been healthy in this process. `await_restore` stays on after a restore, so it does not tell.
+    /// The services that have been healthy in this process. `await_restore` stays on after a restore, so it
+    /// does not tell.
     were_healthy: Mutex<BTreeSet<String>>,
     /// A stalled disk must hold one thread, and not one for each report.
     measuring: Arc<tokio::sync::Mutex<()>>,

@@ -95,7 +95,8 @@ impl Survey {
         self.reports().flat_map(|(_, report)| &report.jobs)
     }
 
-    /// A job's result on one node. A failure counts until that run has succeeded, which may happen on another node.
+    /// A job's result on one node. A failure counts until that run has succeeded, which may happen on another
+    /// node.
     pub(super) fn result_of(&self, job: &JobReport) -> JobResult {
         let same_job = self.jobs().filter(|other| other.name == job.name);
         let succeeded = same_job.filter_map(|other| other.succeeded_run).max();
@@ -158,7 +159,8 @@ impl Asker<'_> {
         }
     }
 
-    /// A late report may have waited for a disk or for a new connection. So calls that wait for nothing must be slow too.
+    /// A late report may have waited for a disk or for a new connection. So calls that wait for nothing must
+    /// be slow too.
     async fn confirm_delay(&self, node: NodeId, mut shortest: Duration) -> Option<Duration> {
         for _ in 0..CONFIRMATIONS {
             if shortest <= self.slow {
@@ -179,7 +181,8 @@ impl Asker<'_> {
         let mut addresses = BTreeSet::from_iter(lookups.await.into_iter().flatten().flatten().flatten());
         let answering =
             Vec::from_iter(survey.peers.iter().filter(|(_, peer)| peer.answers()).map(|(id, _)| *id));
-        // A dial costs a handshake. A node's own name for its address can differ from the seed's, so the count comes first.
+        // A dial costs a handshake. A node's own name for its address can differ from the seed's, so the
+        // count comes first.
         if addresses.len() <= answering.len() {
             return Vec::new();
         }

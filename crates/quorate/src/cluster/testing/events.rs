@@ -1,4 +1,5 @@
-//! The events of a year in production: deploys, new disks, resizing, restores, slow networks and wrong clocks.
+//! The events of a year in production: deploys, new disks, resizing, restores, slow networks and wrong
+//! clocks.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,7 +11,8 @@ use super::{Cluster, Error, TestCluster, TestNode, boxed};
 use crate::cluster::error::BoxError;
 use crate::cluster::{directory, restore};
 
-/// A method that starts a node does not wait until the node is ready. Call [`ready`](Self::ready) before the next step.
+/// A method that starts a node does not wait until the node is ready. Call [`ready`](Self::ready) before the
+/// next step.
 impl<A: 'static> TestCluster<A> {
     /// Stops a node as SIGTERM does: once the other nodes can do without it. See [`Cluster::stop`].
     ///
@@ -23,9 +25,11 @@ impl<A: 'static> TestCluster<A> {
         stopped
     }
 
-    /// Restarts a node with another release of your application. The node keeps that release for its later starts.
+    /// Restarts a node with another release of your application. The node keeps that release for its later
+    /// starts.
     ///
-    /// Both releases return an `A`. If their handles have different types, make `A` an enum or a trait object.
+    /// Both releases return an `A`. If their handles have different types, make `A` an enum or a trait
+    /// object.
     ///
     /// ```
     /// use quorate::cluster::{Cluster, Error, TestCluster};
@@ -61,7 +65,8 @@ impl<A: 'static> TestCluster<A> {
         self.restart(number).await
     }
 
-    /// Crashes a node, erases its directory, and starts it at the same address with a new ID, as when a pod gets a new volume.
+    /// Crashes a node, erases its directory, and starts it at the same address with a new ID, as when a pod
+    /// gets a new volume.
     ///
     /// # Errors
     ///
@@ -72,7 +77,8 @@ impl<A: 'static> TestCluster<A> {
         self.restart(number).await
     }
 
-    /// Like [`replace_disk`](Self::replace_disk), but the node starts with [`node`](crate::cluster::Config::node) set to its old ID.
+    /// Like [`replace_disk`](Self::replace_disk), but the node starts with
+    /// [`node`](crate::cluster::Config::node) set to its old ID.
     ///
     /// # Errors
     ///
@@ -87,8 +93,9 @@ impl<A: 'static> TestCluster<A> {
 
     /// Starts one more node on an empty directory, and returns its number.
     ///
-    /// The node gets the release and the [settings](Self::config_mut) of the node with the highest number. So to grow the
-    /// cluster, raise `size` in each node's settings, add the nodes, and then restart the old ones.
+    /// The node gets the release and the [settings](Self::config_mut) of the node with the highest number. So
+    /// to grow the cluster, raise `size` in each node's settings, add the nodes, and then restart the old
+    /// ones.
     ///
     /// # Errors
     ///
@@ -108,8 +115,8 @@ impl<A: 'static> TestCluster<A> {
         Ok(number)
     }
 
-    /// Stops a node when that is safe, [removes](Cluster::remove_node) it from all services, and erases its directory. The
-    /// other nodes keep their numbers.
+    /// Stops a node when that is safe, [removes](Cluster::remove_node) it from all services, and erases its
+    /// directory. The other nodes keep their numbers.
     ///
     /// To end with fewer nodes than `size`, first restart all nodes with a lower `size`.
     ///
@@ -127,8 +134,8 @@ impl<A: 'static> TestCluster<A> {
         erase(&self.nodes[number].config.directory).map_err(directory_error)
     }
 
-    /// Crashes all nodes, erases their directories, and starts them with new IDs on the backup in `folder`. That is a
-    /// scheduled backup, or one from [`Cluster::back_up`]. The existing clients keep running.
+    /// Crashes all nodes, erases their directories, and starts them with new IDs on the backup in `folder`.
+    /// That is a scheduled backup, or one from [`Cluster::back_up`]. The existing clients keep running.
     ///
     /// # Errors
     ///
@@ -167,7 +174,8 @@ impl<A: 'static> TestCluster<A> {
         self.nodes[number].config.wall_clock.set_ahead(time);
     }
 
-    /// Gives a stopped node an empty directory. The directory names the node's ID, so that a test does not depend on a random one.
+    /// Gives a stopped node an empty directory. The directory names the node's ID, so that a test does not
+    /// depend on a random one.
     fn give_new_directory(&mut self, number: usize) -> Result<(), Error> {
         self.id_count += 1;
         let node = &mut self.nodes[number];

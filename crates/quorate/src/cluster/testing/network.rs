@@ -26,7 +26,8 @@ impl Network {
         Self { memory: MemoryNetwork::new(cluster), state: Mutex::default() }
     }
 
-    /// Connects a node. Its address follows from its number, so a node on a new disk has the address of the old one.
+    /// Connects a node. Its address follows from its number, so a node on a new disk has the address of the
+    /// old one.
     pub(super) fn join(&self, number: usize, node: NodeId) -> Arc<dyn Transport> {
         let transport = self.with_latency(Arc::new(self.memory.join_at(node, &host(number))));
         // The memory network isolates a node only from the IDs that it knows at that time.

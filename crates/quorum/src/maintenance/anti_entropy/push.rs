@@ -58,7 +58,8 @@ impl PushQueue {
         self.waiting.pop_first()
     }
 
-    /// Sends a record once its batch is durable. Otherwise a crash could make this node reuse a dot that the peer has.
+    /// Sends a record once its batch is durable. Otherwise a crash could make this node reuse a dot that the
+    /// peer has.
     pub(crate) fn send(
         &mut self,
         cx: &mut Ctx,

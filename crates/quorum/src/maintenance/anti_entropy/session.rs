@@ -1,9 +1,10 @@
 //! One anti-entropy session: the comparison of one replica set's summaries on two nodes.
 //!
-//! The initiator sends questions and the responder answers, until the initiator has decoded the differences. The initiator then
-//! pushes the records that only it has, and requests those that only the responder has.
+//! The initiator sends questions and the responder answers, until the initiator has decoded the differences.
+//! The initiator then pushes the records that only it has, and requests those that only the responder has.
 //!
-//! Decoding can take long, and the node serves clients meanwhile. The work is therefore split into short turns with pauses between them.
+//! Decoding can take long, and the node serves clients meanwhile. The work is therefore split into short
+//! turns with pauses between them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -261,7 +262,8 @@ impl AntiEntropy {
         self.fill_push_queue();
     }
 
-    /// Requests the records that only the peer has. Each request is charged with the work that it causes there.
+    /// Requests the records that only the peer has. Each request is charged with the work that it causes
+    /// there.
     fn request_records(&mut self, cx: &mut Ctx) {
         while self.work.steps.are_left() {
             let Some(ToRequest { peer, set, session, found }) = &mut self.work.to_request else {

@@ -1,15 +1,15 @@
 //! Changes the members and the replication factor with no operator. Only a `quorate::Cluster` turns it on.
 //!
-//! Each node polls its peers once a second. A member is *lost* if neither this node nor any peer that answers has heard from it for
-//! 10 s. The rules are:
+//! Each node polls its peers once a second. A member is *lost* if neither this node nor any peer that answers
+//! has heard from it for 10 s. The rules are:
 //!
 //! 1. A node that is no member adds itself, and removes the lost members in the same change.
 //! 2. A member removes the members that have been lost for 5 minutes, if `size` members remain.
 //! 3. A member raises the replication factor towards its target, as far as there are members.
 //!
-//! Each rule starts an ordinary [procedure](super), which keeps all quorum writes. So a wrong suspicion costs only a state transfer:
-//! the removed node returns by the first rule. The exception is a node that an operator removes while it runs. That node stays out until
-//! its next start.
+//! Each rule starts an ordinary [procedure](super), which keeps all quorum writes. So a wrong suspicion costs
+//! only a state transfer: the removed node returns by the first rule. The exception is a node that an
+//! operator removes while it runs. That node stays out until its next start.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -79,7 +79,8 @@ impl Autopilot {
         live.map(|(peer, _)| *peer).collect()
     }
 
-    /// Notes a poll. An operator's procedure polls the nodes that it removes until they have handed over their records.
+    /// Notes a poll. An operator's procedure polls the nodes that it removes until they have handed over
+    /// their records.
     pub(crate) fn polled(&mut self, cx: &Ctx, token: u64) {
         if token != AUTOMATIC && !cx.completed_view().is_member(self.member.node) {
             self.is_retired = true;
@@ -116,7 +117,8 @@ impl Autopilot {
         }
     }
 
-    /// Works on the change that the rules ask for now. Once the members have agreed on it, they complete it by themselves.
+    /// Works on the change that the rules ask for now. Once the members have agreed on it, they complete it
+    /// by themselves.
     fn step(&mut self, cx: &mut Ctx, peers: &Peers, membership: &mut Membership) {
         let Some(change) = self.goal(cx) else {
             self.attempt = None;
@@ -162,8 +164,8 @@ impl Autopilot {
         is_due.then_some(removal)
     }
 
-    /// The other members that are lost or lack their data, if the store cannot do without them. They may then hold the only copies of a
-    /// quorum write, or the other members cannot agree on a view.
+    /// The other members that are lost or lack their data, if the store cannot do without them. They may then
+    /// hold the only copies of a quorum write, or the other members cannot agree on a view.
     pub(crate) fn irreplaceable(&self, cx: &Ctx) -> Vec<NodeId> {
         let mut missing = self.lost(cx, LOST_AFTER);
         missing.retain(|node| cx.view.is_member(*node));

@@ -13,8 +13,10 @@ use crate::types::view::{Member, Plan, PlannedView, View};
 impl Run {
     /// Compares the current view with the change's goal, and takes the next step:
     ///
-    /// 1. Once the nodes of the new view answer, propose the joint view. Another change in progress ends first, or is amended.
-    /// 2. Wait until the new members have caught up, and the members have agreed on the view that completes the change.
+    /// 1. Once the nodes of the new view answer, propose the joint view. Another change in progress ends
+    ///    first, or is amended.
+    /// 2. Wait until the new members have caught up, and the members have agreed on the view that completes
+    ///    the change.
     /// 3. Wait until the removed nodes have handed over their records and hints.
     pub(super) fn change(
         &mut self,
@@ -24,7 +26,8 @@ impl Run {
         change: &MemberChange,
     ) -> Result<Step, ProcedureError> {
         if let Some(node) = self.unknown_node(cx, change) {
-            // A node that has missed a view may not know the newest member, so the others get some time to tell it.
+            // A node that has missed a view may not know the newest member, so the others get some time to
+            // tell it.
             let unconfirmed = self.unconfirmed(cx);
             if unconfirmed.is_empty()
                 || cx.now.since(self.started) >= cx.config.resend_after.saturating_mul(DEAD_INTERVALS)
@@ -87,7 +90,8 @@ impl Run {
         }
     }
 
-    /// A node to remove that is not known to have been a member. The roster keeps the stores of former members.
+    /// A node to remove that is not known to have been a member. The roster keeps the stores of former
+    /// members.
     fn unknown_node(&mut self, cx: &Ctx, change: &MemberChange) -> Option<NodeId> {
         if self.knows_all_leaving {
             return None;

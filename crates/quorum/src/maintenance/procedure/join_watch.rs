@@ -1,8 +1,8 @@
 //! Aborts a change whose joining node has gone silent.
 //!
-//! A change completes only once its joining nodes have caught up. Until then no other node can join, and each operation
-//! needs a quorum of the new replicas too. So each member polls the joining nodes, and proposes the abort if one of them
-//! misses too many polls in a row.
+//! A change completes only once its joining nodes have caught up. Until then no other node can join, and each
+//! operation needs a quorum of the new replicas too. So each member polls the joining nodes, and proposes the
+//! abort if one of them misses too many polls in a row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,8 +25,8 @@ pub(super) struct JoinWatch {
 }
 
 impl JoinWatch {
-    /// Returns `None` unless this node is a member, and a procedure is adding nodes. A joint view without a plan belongs to
-    /// the application that submitted it.
+    /// Returns `None` unless this node is a member, and a procedure is adding nodes. A joint view without a
+    /// plan belongs to the application that submitted it.
     pub(super) fn of_current_view(cx: &Ctx) -> Option<Self> {
         if cx.plan.is_none() || !cx.is_member() {
             return None;

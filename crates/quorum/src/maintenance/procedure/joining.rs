@@ -1,4 +1,5 @@
-//! Adds a node that has found a cluster behind its seed. Once a view lists the node, the members complete the change.
+//! Adds a node that has found a cluster behind its seed. Once a view lists the node, the members complete the
+//! change.
 
 use super::Run;
 use crate::replication::context::Ctx;

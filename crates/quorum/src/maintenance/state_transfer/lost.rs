@@ -1,4 +1,5 @@
-//! The keys that may have lost their latest write. They are stored, so that a procedure that is repeated still names them.
+//! The keys that may have lost their latest write. They are stored, so that a procedure that is repeated
+//! still names them.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
-//! State transfer to a node that has caught up already: for a repair, from a forsaken member that has returned,
-//! after a restore, or during a long membership change.
+//! State transfer to a node that has caught up already: for a repair, from a forsaken member that has
+//! returned, after a restore, or during a long membership change.
 //!
-//! A weak write can reach the leaving replicas after the first transfer. They hand over only recent records, so the new
-//! replicas must fetch it before it is old.
+//! A weak write can reach the leaving replicas after the first transfer. They hand over only recent records,
+//! so the new replicas must fetch it before it is old.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -38,8 +38,8 @@ impl StateTransfer {
         !is_known && wanted.len() < REPAIRS_MAX && wanted.insert(token)
     }
 
-    /// Once a merge from all members has finished that began after the first request with this token: the keys that it has
-    /// left out.
+    /// Once a merge from all members has finished that began after the first request with this token: the
+    /// keys that it has left out.
     pub(crate) fn repaired(&self, token: u64) -> Option<&[Key]> {
         self.merges.done.contains(&token).then_some(&self.merges.skipped)
     }
@@ -71,7 +71,8 @@ impl StateTransfer {
         self.active = Some(Transfer { is_change, ..self.new_transfer(cx, Mode::Merge, sources) });
     }
 
-    /// Starts to merge the sets, maps and counters of the members in [`Ctx::unmerged`], unless another transfer is active.
+    /// Starts to merge the sets, maps and counters of the members in [`Ctx::unmerged`], unless another
+    /// transfer is active.
     pub(super) fn start_merge_after_restore(&mut self, cx: &Ctx) {
         if cx.unmerged.is_empty() || self.active.is_some() || !cx.standing.is_caught_up {
             return;
@@ -87,7 +88,8 @@ impl StateTransfer {
         }
     }
 
-    /// Pulls the next page, or ends the merge. One that has only silent sources left is dropped, and asked for again.
+    /// Pulls the next page, or ends the merge. One that has only silent sources left is dropped, and asked
+    /// for again.
     pub(super) fn continue_merge(&mut self, cx: &mut Ctx, peers: &mut Peers, silent: Option<NodeId>) {
         let Some(transfer) = &mut self.active else { return };
         if transfer.is_after_restore {
@@ -99,7 +101,8 @@ impl StateTransfer {
         if transfer.unfinished().any(|(_, cursor)| cursor.silences < SILENCES_MAX) {
             return transfer.pull(cx, peers, silent);
         }
-        // It has skipped the other keyspaces, so it completes neither a repair nor the return of a forsaken member.
+        // It has skipped the other keyspaces, so it completes neither a repair nor the return of a forsaken
+        // member.
         if transfer.is_after_restore {
             self.active = None;
             return;

@@ -31,8 +31,8 @@ pub(super) struct Transfer {
     pub(super) spare: usize,
     /// The same for the sources in this node's zone, if the zone has quorums of its own.
     pub(super) local: Option<(Zone, usize)>,
-    /// The source of the last pull, and whether it has yet to answer. The first source is the one from this node's ID on,
-    /// so that the members do not all begin at one.
+    /// The source of the last pull, and whether it has yet to answer. The first source is the one from this
+    /// node's ID on, so that the members do not all begin at one.
     pub(super) source: NodeId,
     pub(super) is_pulling: bool,
     /// The work for the replica that the node has yet to take, and the number of unfinished jobs.
@@ -130,7 +130,8 @@ impl Transfer {
         // Silent sources are asked in turn, so this measures the time since any of them answered.
         let rounds = self.unfinished().map(|(_, cursor)| cursor.silences).min().unwrap_or(0);
         let silences = u64::from(rounds) * self.unfinished().count() as u64;
-        // A source that may have the only intact copy of a write is given up only if it leaves and seems dead.
+        // A source that may have the only intact copy of a write is given up only if it leaves and seems
+        // dead.
         let may_skip = |(node, cursor): (&NodeId, &Cursor)| {
             let leaves = cx.view.next.as_ref().is_some_and(|next| next.iter().all(|it| it.node != *node));
             cursor.silences >= SILENCES_MAX
@@ -141,7 +142,8 @@ impl Transfer {
         is_accepted && (self.is_bootstrap || self.mode == Mode::Probe || self.unfinished().all(may_skip))
     }
 
-    /// Decides the records that were set aside. Returns `false` if some of them must first be fetched or stored.
+    /// Decides the records that were set aside. Returns `false` if some of them must first be fetched or
+    /// stored.
     pub(super) fn resolve_set_aside(&mut self, cx: &mut Ctx, peers: &Peers, lost: &mut Lost) -> bool {
         let trusted = self.set_aside.trust(cx, answers(cx, peers, &self.sources));
         if !trusted.is_empty() {
@@ -276,8 +278,8 @@ impl Transfer {
     }
 }
 
-/// Tells whether this node has all records of a member. A forsaken one may have sent incomplete records, so it does not
-/// count even if it has answered.
+/// Tells whether this node has all records of a member. A forsaken one may have sent incomplete records, so
+/// it does not count even if it has answered.
 fn answers<'a>(
     cx: &Ctx,
     peers: &'a Peers,
@@ -293,7 +295,8 @@ fn answers<'a>(
 
 /// How many resend intervals a pull may take before it counts as unanswered.
 const PULL_TIMEOUT: u32 = 5;
-/// How many consecutive pulls a source must leave unanswered before another is tried, and before it may be skipped.
+/// How many consecutive pulls a source must leave unanswered before another is tried, and before it may be
+/// skipped.
 const TRIES: u32 = 2;
 const SILENCES_MAX: u32 = TRIES + 2;
 /// How many pulls the silent sources together must leave unanswered before they count as dead.

@@ -1,5 +1,5 @@
-//! The records that a state transfer cannot simply store. Each is set aside, so that the others go on, and is decided when
-//! the sources have answered.
+//! The records that a state transfer cannot simply store. Each is set aside, so that the others go on, and is
+//! decided when the sources have answered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +14,11 @@ use crate::types::view::Member;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct SetAside {
-    /// Records from the far future, each with the only source that has sent it. `None` once it is to be stored.
+    /// Records from the far future, each with the only source that has sent it. `None` once it is to be
+    /// stored.
     doubted: BTreeMap<Key, Option<NodeId>>,
-    /// Doubted records that a second source has confirmed. Its record may be the older one, so they are fetched again.
+    /// Doubted records that a second source has confirmed. Its record may be the older one, so they are
+    /// fetched again.
     confirmed: Vec<(NodeId, Key)>,
     disputed: BTreeSet<Key>,
     damaged: BTreeMap<Key, Damage>,
@@ -47,7 +49,8 @@ impl SetAside {
         self.doubted.is_empty() && self.damaged.is_empty()
     }
 
-    /// Whether to hold a record back. A timestamp from the far future would hide later writes, so it needs a second source.
+    /// Whether to hold a record back. A timestamp from the far future would hide later writes, so it needs a
+    /// second source.
     pub(super) fn doubts(&mut self, cx: &Ctx, key: &Key, record: &[u8], from: NodeId) -> bool {
         if !Record::stamp(record).is_some_and(|stamp| cx.is_implausible(stamp.hybrid.time())) {
             return false;
@@ -65,9 +68,9 @@ impl SetAside {
         is_doubted
     }
 
-    /// The doubted records that must be fetched after all, with their sources. The clocks that doubt them may be the
-    /// wrong ones, so a record is left out only if the replicas that lack it show that no quorum had it, or if they and
-    /// this emptied one are at least half and its holder keeps it.
+    /// The doubted records that must be fetched after all, with their sources. The clocks that doubt them may
+    /// be the wrong ones, so a record is left out only if the replicas that lack it show that no quorum had
+    /// it, or if they and this emptied one are at least half and its holder keeps it.
     pub(super) fn trust(&mut self, cx: &Ctx, has_answered: impl Fn(NodeId) -> bool) -> Vec<(NodeId, Key)> {
         let mut trusted = std::mem::take(&mut self.confirmed);
         for (key, source) in &mut self.doubted {
@@ -83,7 +86,8 @@ impl SetAside {
             let stays = owners.sets().all(|set| set.iter().any(|member| member.node == holder));
             let is_emptied = !cx.standing.is_caught_up && owners.has_current(cx.config.node);
             let is_outvoted = is_emptied && stays && lacking > 0 && lacking + 1 >= half;
-            // Either the record will be deleted, or it may replace a write that the other replicas acknowledged.
+            // Either the record will be deleted, or it may replace a write that the other replicas
+            // acknowledged.
             if (is_disproved && !stays) || (!is_disproved && lacking > 0) {
                 self.disputed.insert(key.clone());
             }
@@ -105,8 +109,8 @@ impl SetAside {
         self.doubted.iter().filter_map(|(key, source)| Some((key, (*source)?)))
     }
 
-    /// Notes that a node's copy is corrupt, with the record that this node could not store for that reason. Returns
-    /// `false` if there is no room.
+    /// Notes that a node's copy is corrupt, with the record that this node could not store for that reason.
+    /// Returns `false` if there is no room.
     pub(super) fn damage(&mut self, cx: &Ctx, key: &Key, node: NodeId, refused: Option<&Bytes>) -> bool {
         if self.damaged.len() >= cx.cap(DAMAGED_MAX) && !self.damaged.contains_key(key) {
             let Overflow { nodes, keys } = &mut self.overflow;
@@ -128,7 +132,8 @@ impl SetAside {
         true
     }
 
-    /// The keys of which a whole quorum is corrupt or has not answered, so that their latest write may be missing.
+    /// The keys of which a whole quorum is corrupt or has not answered, so that their latest write may be
+    /// missing.
     pub(super) fn at_risk(&self, cx: &Ctx, has_answered: impl Fn(NodeId) -> bool) -> Vec<Key> {
         let is_at_risk = |(key, damage): &(&Key, &Damage)| {
             let current = cx.owners(key).current;
@@ -169,8 +174,8 @@ impl SetAside {
         })
     }
 
-    /// The records that replace corrupt ones here, because the change leaves no replica from which to refetch them. They
-    /// are empty if no source had one.
+    /// The records that replace corrupt ones here, because the change leaves no replica from which to refetch
+    /// them. They are empty if no source had one.
     pub(super) fn take_replacements(&mut self, cx: &Ctx) -> Vec<(Key, Bytes)> {
         let mut replacements = Vec::new();
         for (key, Damage { nodes, merged, is_replaced }) in &mut self.damaged {

@@ -1,8 +1,8 @@
 //! The sending side of state transfer.
 //!
-//! A node pulls only the keyspaces that it knows. If it lacked one, it would report that it has caught up, and the
-//! former replicas would delete that keyspace's records. The source therefore first checks the receiver's keyspaces,
-//! with one digest request each, which all versions answer.
+//! A node pulls only the keyspaces that it knows. If it lacked one, it would report that it has caught up,
+//! and the former replicas would delete that keyspace's records. The source therefore first checks the
+//! receiver's keyspaces, with one digest request each, which all versions answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,7 +62,8 @@ impl TransferSource {
         }
     }
 
-    /// Starts to read the page that a receiver pulls. A pull that cannot be served yet is dropped, and the receiver repeats it.
+    /// Starts to read the page that a receiver pulls. A pull that cannot be served yet is dropped, and the
+    /// receiver repeats it.
     pub(crate) fn requested(
         &mut self,
         cx: &mut Ctx,
@@ -113,7 +114,8 @@ impl TransferSource {
                 continue;
             }
             let record = Stored::decode((&key).into(), bytes).record;
-            // The other replicas have refused a record with a void timestamp, or they send it. A sole replica must.
+            // The other replicas have refused a record with a void timestamp, or they send it. A sole replica
+            // must.
             if cx.is_void(&record) && owners.current.len() != 1 {
                 continue;
             }
@@ -124,7 +126,8 @@ impl TransferSource {
                 Ok(_) => records.push((key.bytes, record)),
                 Err(_) => {
                     repair.report(cx, &key);
-                    // An older joining node cannot be told, and may skip the other copy's holder. It waits for the repair.
+                    // An older joining node cannot be told, and may skip the other copy's holder. It waits
+                    // for the repair.
                     if scope == Scope::Legacy && !owners.has_current(to) {
                         return;
                     }

@@ -1,5 +1,5 @@
-//! Finds the nodes to which a change moves any of this node's keys. Most members gain none, and one pass over the storage
-//! shows that for all of them.
+//! Finds the nodes to which a change moves any of this node's keys. Most members gain none, and one pass over
+//! the storage shows that for all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,8 +38,9 @@ impl TransferTargets {
     }
 }
 
-/// Whether a change needs a node to fetch a key. A replica that stays need not: the new ones get all writes, so no more
-/// replicas lack a write than before. That is enough for the same quorums, unless they get smaller, also in its zone.
+/// Whether a change needs a node to fetch a key. A replica that stays need not: the new ones get all writes,
+/// so no more replicas lack a write than before. That is enough for the same quorums, unless they get
+/// smaller, also in its zone.
 pub(super) fn gains(owners: &Owners, node: NodeId) -> bool {
     let Some(next) = &owners.next else { return false };
     next.iter().find(|member| member.node == node).is_some_and(|member| {

@@ -1,7 +1,8 @@
 //! Sends a former replica's recent records to the current replicas before it deletes them.
 //!
-//! A write at a weak level may be on this node alone. An old record is not sent, because its key may have been deleted
-//! and the tombstone purged. Most records have reached the replicas long ago, so their digests are offered first.
+//! A write at a weak level may be on this node alone. An old record is not sent, because its key may have
+//! been deleted and the tombstone purged. Most records have reached the replicas long ago, so their digests
+//! are offered first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -55,7 +56,8 @@ impl Handover {
 
     /// Offers or sends the records that are still recent. Drops the others and returns their keys.
     pub(super) fn resend(&mut self, cx: &mut Ctx, peers: &Peers) -> Vec<Key> {
-        // A change that removes dead replicas waits for this scan. The records stay for the scan at the end of the change.
+        // A change that removes dead replicas waits for this scan. The records stay for the scan at the end
+        // of the change.
         let joins = cx.view.next.iter().flatten().any(|member| member.node == cx.config.node);
         if joins && self.resends >= RESENDS_IN_CHANGE {
             self.records.clear();
@@ -73,7 +75,8 @@ impl Handover {
                     return false;
                 }
             };
-            // Joining replicas may have finished their state transfer. They need not confirm, because they may be down.
+            // Joining replicas may have finished their state transfer. They need not confirm, because they
+            // may be down.
             let owners = cx.owners(key);
             for node in owners.all().iter().map(|owner| owner.node).filter(|node| !confirmed.contains(node)) {
                 if owners.has_current(node) && peers.exchanges_digests(node) {
@@ -91,7 +94,8 @@ impl Handover {
         expired
     }
 
-    /// Sends a replica the offered records that it lacks. Returns the keys that a majority of their replicas now has.
+    /// Sends a replica the offered records that it lacks. Returns the keys that a majority of their replicas
+    /// now has.
     pub(super) fn offer_answered(
         &mut self,
         cx: &mut Ctx,
@@ -120,7 +124,8 @@ impl Handover {
     /// Returns the key once a majority of its replicas has the record.
     pub(super) fn answered(&mut self, cx: &mut Ctx, reply: Reply, answer: &Answer) -> Option<Key> {
         match answer {
-            // `Changed` means that the replica has merged all that it can of a copy that has missed two compactions.
+            // `Changed` means that the replica has merged all that it can of a copy that has missed two
+            // compactions.
             Answer::Done | Answer::Refused(Refusal::Changed) => {
                 return self.confirm(cx, reply.from, reply.call.operation);
             }
@@ -152,7 +157,8 @@ impl Handover {
     }
 }
 
-/// Whether a record may be the only copy of a write, and is too new for its key's tombstone to have been purged.
+/// Whether a record may be the only copy of a write, and is too new for its key's tombstone to have been
+/// purged.
 ///
 /// Register and consensus writes count only once a quorum holds them.
 pub(super) fn is_recent(cx: &Ctx, key: &Key, stored: &Stored) -> bool {

@@ -24,7 +24,8 @@ struct Offer {
 }
 
 impl Offers {
-    /// Returns the comparisons for the replica. An offer that this node cannot vouch for is dropped, and comes again.
+    /// Returns the comparisons for the replica. An offer that this node cannot vouch for is dropped, and
+    /// comes again.
     pub(crate) fn received(
         &mut self,
         cx: &Ctx,

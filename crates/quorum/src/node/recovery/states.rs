@@ -1,7 +1,8 @@
 //! Decodes a node's metadata entries, and checks a configuration against them.
 //!
-//! In format 2, all entries have the storage trailer, and those in [`OPTIONAL`] may be missing. Each start rewrites the
-//! others in one batch, which also migrates format 1. Format 1 has no trailers and no marks entry.
+//! In format 2, all entries have the storage trailer, and those in [`OPTIONAL`] may be missing. Each start
+//! rewrites the others in one batch, which also migrates format 1. Format 1 has no trailers and no marks
+//! entry.
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, StoreId};
@@ -107,7 +108,8 @@ impl States {
             }
         }
         if start == Start::Found {
-            // The backups seed a new cluster. A node that had neither caught up nor met a peer is of no cluster.
+            // The backups seed a new cluster. A node that had neither caught up nor met a peer is of no
+            // cluster.
             let was_caught_up = self.standing.take().is_some_and(|standing| standing.is_caught_up);
             if let Some(roster) = self.roster.take().filter(|roster| was_caught_up || roster.stores.len() > 1)
             {

@@ -44,7 +44,8 @@ impl Backlog {
 }
 
 impl Ctx {
-    /// Whether no read, or no write, has ended for as long as a coordinator waits before it asks again, or the node reports a stalled disk.
+    /// Whether no read, or no write, has ended for as long as a coordinator waits before it asks again, or
+    /// the node reports a stalled disk.
     pub(crate) fn is_storage_overdue(&self) -> bool {
         let is_overdue = |since: Time| self.now.since(since) >= self.config.resend_after;
         let Backlog { loads, loads_since, writes_since, is_stalled } = self.backlog;

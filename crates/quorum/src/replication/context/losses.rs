@@ -1,7 +1,7 @@
 //! The losses that the operator has accepted with [`Input::Forsake`](crate::protocol::Input::Forsake).
 //!
-//! A loss reaches all waiting nodes. It names the view and the stores that were known when it was accepted, so it does not
-//! apply to a later change, or to a store that is lost later.
+//! A loss reaches all waiting nodes. It names the view and the stores that were known when it was accepted,
+//! so it does not apply to a later change, or to a store that is lost later.
 
 use bytes::BytesMut;
 use quorate_core::NodeId;
@@ -31,7 +31,8 @@ impl Ctx {
         accepted.chain(self.plan.iter().flat_map(|plan| &plan.lost)).copied().collect()
     }
 
-    /// Whether `receiver` takes the records of `source` even if they are incomplete, because both are part of a loss.
+    /// Whether `receiver` takes the records of `source` even if they are incomplete, because both are part of
+    /// a loss.
     pub(crate) fn shares_loss(&self, source: NodeId, receiver: NodeId) -> bool {
         let is_part =
             |loss: &Loss| loss.forsaken.contains(&source) || (loss.by == source && loss.covers(self, source));
@@ -61,7 +62,8 @@ impl Ctx {
         self.store_loss(loss);
     }
 
-    /// Extends this node's loss to the stores that the forsaken nodes have registered since, as long as it waits for them.
+    /// Extends this node's loss to the stores that the forsaken nodes have registered since, as long as it
+    /// waits for them.
     pub(crate) fn update_loss(&mut self) {
         if self.standing.is_caught_up {
             return;

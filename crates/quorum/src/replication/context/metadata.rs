@@ -124,7 +124,8 @@ impl Ctx {
             let sequence = self.outbox.write_state(STATE_ORDINALS, &reserved.to_le_bytes());
             self.outbox.defer(sequence, Deferred::Ordinals(reserved));
         }
-        // The next start continues above the reservation, so one from a wrong clock would outlast the correction.
+        // The next start continues above the reservation, so one from a wrong clock would outlast the
+        // correction.
         if !matches!(self.clock_check, ClockCheck::Agrees | ClockCheck::Unknown) {
             return;
         }

@@ -12,7 +12,8 @@ use crate::types::envelope::{Envelope, Payload, compat};
 use crate::types::io::{Output, ScanId};
 use crate::types::message::{Answer, Body, CallId, Epoch};
 
-/// Queues outputs, groups writes into batches, and holds back actions until the batch they depend on is durable.
+/// Queues outputs, groups writes into batches, and holds back actions until the batch they depend on is
+/// durable.
 ///
 /// Batches are identified by sequence numbers, starting at 1.
 #[derive(Clone, Debug, Default)]
@@ -31,7 +32,8 @@ pub(crate) struct Outbox {
     /// Sorted by batch.
     deferred: VecDeque<(u64, Deferred)>,
     outputs: VecDeque<Output>,
-    /// How many outputs the driver may take. The rest start with a message that the peers component has yet to release.
+    /// How many outputs the driver may take. The rest start with a message that the peers component has yet
+    /// to release.
     released: usize,
     /// Messages from this node to itself.
     pub(crate) loopback: VecDeque<Envelope>,
@@ -90,8 +92,8 @@ impl Outbox {
         self.outputs.push_back(output);
     }
 
-    /// Releases the outputs before the next unreleased message, and returns that message. It stays in place, because
-    /// outputs are large. Follow with [`resolve`](Self::resolve).
+    /// Releases the outputs before the next unreleased message, and returns that message. It stays in place,
+    /// because outputs are large. Follow with [`resolve`](Self::resolve).
     #[inline]
     pub(crate) fn next_unreleased(&mut self) -> Option<(NodeId, &Body, Urgency)> {
         loop {

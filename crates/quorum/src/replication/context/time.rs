@@ -8,7 +8,8 @@ use quorate_core::{NodeId, Time};
 use super::Ctx;
 use crate::types::record::Record;
 
-/// How this node's wall clock compares with the other members' clocks. It decides whether the node issues timestamps.
+/// How this node's wall clock compares with the other members' clocks. It decides whether the node issues
+/// timestamps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ClockCheck {
     /// It is not known to differ from most of them by more than `drift_max`.
@@ -59,13 +60,15 @@ impl Ctx {
         self.age(written).is_none_or(|age| age >= self.config.tombstones_after / 2 + self.write_time_step())
     }
 
-    /// Whether this node timestamped a record while its clock was wrong. It must not win over those of other replicas.
+    /// Whether this node timestamped a record while its clock was wrong. It must not win over those of other
+    /// replicas.
     pub(crate) fn is_void(&self, record: &[u8]) -> bool {
         Record::stamp(record)
             .is_some_and(|stamp| stamp.store == self.store && self.clock.is_void(stamp.hybrid))
     }
 
-    /// Whether a time is so far ahead that it comes from a broken clock, according to this node and most of its peers.
+    /// Whether a time is so far ahead that it comes from a broken clock, according to this node and most of
+    /// its peers.
     pub(crate) fn is_implausible(&self, time: Time) -> bool {
         let limit = self.clock.time(self.now).map(|wall| wall + self.config.drift_max + CLOCK_ERROR);
         let Some(limit) = limit.filter(|limit| time > *limit) else { return false };
@@ -79,13 +82,15 @@ impl Ctx {
         self.peer_clocks.get(&peer).map(|(then, wall)| *wall + self.now.since(*then))
     }
 
-    /// How far this node's wall clock seems to be ahead of a peer's. The delay of the last handshake adds to it.
+    /// How far this node's wall clock seems to be ahead of a peer's. The delay of the last handshake adds to
+    /// it.
     pub(crate) fn clock_lead(&self, peer: NodeId) -> Option<Duration> {
         Some(self.clock.time(self.now)?.since(self.peer_wall(peer)?))
     }
 
-    /// This node's wall clock, unless most members' clocks are more than `drift_max` ahead of it, or most are that far behind.
-    /// Then it is the median of the known clocks. A node that has confirmed that it is ahead also gives way to half of them.
+    /// This node's wall clock, unless most members' clocks are more than `drift_max` ahead of it, or most are
+    /// that far behind. Then it is the median of the known clocks. A node that has confirmed that it is ahead
+    /// also gives way to half of them.
     pub(crate) fn majority_wall(&self) -> Option<Time> {
         let own = self.clock.time(self.now)?;
         let peers = self.peers().into_iter().filter_map(|peer| self.peer_wall(peer));

@@ -1,8 +1,9 @@
 //! The members whose sets, maps and counters a node of a restored cluster has yet to merge.
 //!
 //! Backups can differ in age, so another replica may have compacted the generation in which this node would
-//! [write](crate::types::crdt). A later merge would drop such an update, even if a quorum had acknowledged it. The node therefore
-//! issues no [ticket](crate::replication::replica::Ticket) for a key until it has merged the records of the key's other replicas.
+//! [write](crate::types::crdt). A later merge would drop such an update, even if a quorum had acknowledged
+//! it. The node therefore issues no [ticket](crate::replication::replica::Ticket) for a key until it has
+//! merged the records of the key's other replicas.
 //!
 //! Forsaking a member does not end the wait, because that member may still return with its backup.
 

@@ -1,6 +1,7 @@
 //! Keeps a node from storing a write that it knows it cannot finish.
 //!
-//! A failed write is not rolled back, so it can take effect much later. A write that was never sent is simply not done.
+//! A failed write is not rolled back, so it can take effect much later. A write that was never sent is simply
+//! not done.
 
 use quorate_core::NodeId;
 
@@ -11,7 +12,8 @@ use crate::types::error::Error;
 use crate::types::tally::Tally;
 
 impl Coordinator {
-    /// Returns a last-writer-wins write if this node may timestamp it now. Otherwise the write waits or fails.
+    /// Returns a last-writer-wins write if this node may timestamp it now. Otherwise the write waits or
+    /// fails.
     pub(super) fn admit_timestamp(&mut self, cx: &mut Ctx, pending: Box<Pending>) -> Option<Box<Pending>> {
         let this = cx.config.node;
         let needs_no_peer = || match pending.sloppy {

@@ -16,7 +16,8 @@ use crate::types::operation::{Action, Change};
 /// An operation that the node starts itself.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Background {
-    /// Confirms that all replicas hold the same tombstone, then purges it. A consensus register is settled for that.
+    /// Confirms that all replicas hold the same tombstone, then purges it. A consensus register is settled
+    /// for that.
     Purge,
     /// Has all acceptors accept a consensus register's chosen value under a new ballot.
     Settle,
@@ -43,10 +44,12 @@ impl Coordinator {
             owners.next = None;
             Level::AtLeast(owners.current.iter().filter(|it| it.node != cx.config.node).count().max(1) as u8)
         } else if task == Background::Cleanup && manner == Manner::LastWriter {
-            // The tombstone replaces only the expired value, so it needs no quorum. It is sent to all replicas.
+            // The tombstone replaces only the expired value, so it needs no quorum. It is sent to all
+            // replicas.
             Level::ONE
         } else {
-            // After a replica was forsaken, it alone may hold the newest value. A quorum would overwrite that.
+            // After a replica was forsaken, it alone may hold the newest value. A quorum would overwrite
+            // that.
             Level::ALL
         };
         let action = if is_paxos { Action::Change(Change::Read) } else { Action::Read { level } };
@@ -61,7 +64,8 @@ impl Coordinator {
             None,
         );
         if task == Background::Purge && !is_paxos {
-            // The attempt number marks the read as a purge, so that a replica with a recent tombstone can veto it.
+            // The attempt number marks the read as a purge, so that a replica with a recent tombstone can
+            // veto it.
             pending.attempt = CallId::PURGE_ATTEMPT;
         }
         pending.level = level;

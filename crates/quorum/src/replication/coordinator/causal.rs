@@ -1,11 +1,13 @@
 //! The first round of a causal write: one replica assigns the value's dot.
 //!
-//! A causal key holds a dotted version vector set (Almeida et al. 2014), which takes the place of Dynamo's vector clocks. The
-//! write carries the context that its client has read. The replica drops the siblings that the context covers, keeps the concurrent
-//! ones, and adds the value under a new dot. The coordinator then [writes](Coordinator::write) the resulting record to the others.
+//! A causal key holds a dotted version vector set (Almeida et al. 2014), which takes the place of Dynamo's
+//! vector clocks. The write carries the context that its client has read. The replica drops the siblings that
+//! the context covers, keeps the concurrent ones, and adds the value under a new dot. The coordinator then
+//! [writes](Coordinator::write) the resulting record to the others.
 //!
-//! Only replicas assign dots, so a key's version vector grows with its replicas and not with its clients. If the first replica is
-//! silent, a second one is asked, and the write may get two dots. Its write ID then identifies the duplicate.
+//! Only replicas assign dots, so a key's version vector grows with its replicas and not with its clients. If
+//! the first replica is silent, a second one is asked, and the write may get two dots. Its write ID then
+//! identifies the duplicate.
 
 use quorate_causality::{DottedSet, VersionVector};
 use quorate_core::StoreId;
@@ -44,8 +46,8 @@ impl Coordinator {
         self.put(pending);
     }
 
-    /// Retries a silent replica once, then asks the others in turn. If several assign a dot, the write ID identifies
-    /// the duplicates.
+    /// Retries a silent replica once, then asks the others in turn. If several assign a dot, the write ID
+    /// identifies the duplicates.
     pub(super) fn ask_for_dot_again(&mut self, cx: &mut Ctx, pending: &mut Pending) {
         let entries = &pending.round.entries;
         let sent: Vec<usize> = (0..entries.len()).filter(|at| entries[*at].state == State::Sent).collect();
@@ -61,14 +63,15 @@ impl Coordinator {
             }
         }
         for at in sent {
-            // The replica may have stored the write and restarted, so a refusal of this request does not show that the
-            // first failed.
+            // The replica may have stored the write and restarted, so a refusal of this request does not show
+            // that the first failed.
             pending.maybe_written = true;
             pending.ask(cx, at);
         }
     }
 
-    /// Asks one more replica. If an earlier one may still answer, all requests say that the write may get two dots.
+    /// Asks one more replica. If an earlier one may still answer, all requests say that the write may get two
+    /// dots.
     fn ask_another_for_dot(&mut self, cx: &mut Ctx, pending: &mut Pending, at: usize) {
         if pending.round.entries.iter().any(|entry| entry.state == State::Sent) {
             for entry in &mut pending.round.entries {
@@ -148,8 +151,8 @@ impl Coordinator {
     }
 }
 
-/// The writer's context after its write: the earlier context and its own dot. If the same actor has other siblings, a
-/// version vector cannot cover that dot alone, so it is left out.
+/// The writer's context after its write: the earlier context and its own dot. If the same actor has other
+/// siblings, a version vector cannot cover that dot alone, so it is left out.
 fn after_write(set: &DottedSet<Sibling>, before: &Context, own: Option<(StoreId, u64)>) -> Context {
     let all = || set.context().clone();
     let mut seen = match &before.seen {

@@ -1,11 +1,12 @@
-//! Compare-and-set by CASPaxos (Rystsov 2018): a quorum of acceptors chooses each value as a function of the previous
-//! one.
+//! Compare-and-set by CASPaxos (Rystsov 2018): a quorum of acceptors chooses each value as a function of the
+//! previous one.
 //!
 //! An accept also promises the proposer's next ballot, so an uncontended change takes one round.
 //!
-//! That fast path could starve other proposers, whose ballots would be stale after a round trip. They therefore skip
-//! ahead by the number of changes that could have happened meanwhile. A preempted proposer lets its rival finish, then
-//! does the same. When it gets its turn, one round also answers the reads and failed comparisons that were queued behind it.
+//! That fast path could starve other proposers, whose ballots would be stale after a round trip. They
+//! therefore skip ahead by the number of changes that could have happened meanwhile. A preempted proposer
+//! lets its rival finish, then does the same. When it gets its turn, one round also answers the reads and
+//! failed comparisons that were queued behind it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -71,9 +72,11 @@ impl Proposer {
 }
 
 impl Coordinator {
-    /// Proposes once the earlier changes to the key have ended. Concurrent ones would only preempt each other.
+    /// Proposes once the earlier changes to the key have ended. Concurrent ones would only preempt each
+    /// other.
     ///
-    /// A background change needs all acceptors, so it gives way instead of delaying a caller while one is down.
+    /// A background change needs all acceptors, so it gives way instead of delaying a caller while one is
+    /// down.
     pub(super) fn start_change(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         let is_background = |pending: &Pending| matches!(pending.origin, Origin::Background(_));
         let proposer = self.paxos.by_key.entry(pending.key.clone()).or_default();
@@ -149,8 +152,8 @@ impl Coordinator {
         self.paxos.promises.take(key);
     }
 
-    /// Phase 1: collects promises. A chosen value is on one acceptor of any quorum, so the accepted value with the highest ballot is the base
-    /// of the change.
+    /// Phase 1: collects promises. A chosen value is on one acceptor of any quorum, so the accepted value
+    /// with the highest ballot is the base of the change.
     pub(super) fn on_prepare(
         &mut self,
         cx: &mut Ctx,
@@ -182,7 +185,8 @@ impl Coordinator {
         let highest = std::mem::take(highest);
         self.record_round_time(cx, &pending);
         if pending.is_rebuild() {
-            // Each promise that a proposer can rely on was also made by another acceptor, so this ballot is above it.
+            // Each promise that a proposer can rely on was also made by another acceptor, so this ballot is
+            // above it.
             let is_copy = highest.ballot != Ordinal::ZERO;
             let record =
                 Record::Consensus(Acceptor { promised: ballot, accepted: *highest, is_copy }).encode();
@@ -199,7 +203,8 @@ impl Coordinator {
             return self.give_up(cx, pending);
         }
         let same = Proposal { ballot, ..base.clone() };
-        // This change may have been proposed before it was preempted. It must not be applied twice, so the value's lineage decides.
+        // This change may have been proposed before it was preempted. It must not be applied twice, so the
+        // value's lineage decides.
         let earlier = pending.proposed.as_ref().map_or(&[][..], |proposed| &proposed.ballots);
         let took_effect = earlier.iter().any(|earlier| base.descends(*earlier) == Some(true));
         let is_unknown = earlier.iter().any(|earlier| base.descends(*earlier).is_none());
@@ -210,8 +215,9 @@ impl Coordinator {
             let error = Error::Indeterminate { acked: 0, needed: pending.round.tally.standing().needed };
             return self.finish(cx, pending, Err(error));
         } else {
-            // The quorum shows no trace of the change. An acceptor outside it may still hold it, and a later proposer
-            // may adopt it unless this proposal is accepted first. The earlier ballots are therefore kept.
+            // The quorum shows no trace of the change. An acceptor outside it may still hold it, and a later
+            // proposer may adopt it unless this proposal is accepted first. The earlier ballots are therefore
+            // kept.
             match changed(&pending.action, base) {
                 Some(value) => (base.changed(ballot, value), true),
                 None => (same, false),
@@ -275,7 +281,8 @@ impl Coordinator {
 
     /// Answers the operations at the front of the key's queue that would leave the `chosen` value as it is.
     ///
-    /// That value was the current one at some moment of the accept round. An operation that began before the round can take effect then.
+    /// That value was the current one at some moment of the accept round. An operation that began before the
+    /// round can take effect then.
     fn answer_queued(&mut self, cx: &mut Ctx, running: &Pending, chosen: Option<&Bytes>) {
         let Some(sent) = running.round.entries.first().map(|entry| entry.asked) else { return };
         let Some(proposer) = self.paxos.by_key.get_mut(&running.key) else { return };
@@ -302,8 +309,8 @@ impl Coordinator {
             waiting;
     }
 
-    /// Schedules the purge of a deleted register for when the changes in flight have ended. Until then, their proposers
-    /// may need the record to learn their outcome.
+    /// Schedules the purge of a deleted register for when the changes in flight have ended. Until then, their
+    /// proposers may need the record to learn their outcome.
     fn purge_later(&mut self, cx: &Ctx, pending: &Pending, proposal: &Proposal, promise: Option<Ordinal>) {
         // A background operation has started only because there was room.
         if !self.has_room_for_purge(cx) && matches!(pending.origin, Origin::Application(_)) {
@@ -343,16 +350,16 @@ impl Coordinator {
         }
         let later = self.paxos.promises.get(&due.key).filter(|next| next.value.ballot != due.ballot);
         if later.is_some() || self.paxos.by_key.contains_key(&due.key) {
-            // The next change may rely on the ballot that was promised with the deletion. A purge would drop that
-            // promise.
+            // The next change may rely on the ballot that was promised with the deletion. A purge would drop
+            // that promise.
             return;
         }
         self.paxos.promises.take(&due.key);
         purge(cx, &due.key, Manner::Consensus, due.digest);
     }
 
-    /// Retries with a higher ballot. Under contention it first waits for a growing random time, so that one proposer
-    /// can finish.
+    /// Retries with a higher ballot. Under contention it first waits for a growing random time, so that one
+    /// proposer can finish.
     pub(super) fn outbid(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, ballot: Ordinal) {
         if !matches!(pending.phase, Phase::Prepare { .. } | Phase::Accept { .. }) {
             return self.put(pending);
@@ -366,12 +373,13 @@ impl Coordinator {
             self.paxos.round_time.clamp(ROUND_TIME_MIN, cx.config.resend_after.max(ROUND_TIME_MIN));
         // On the first preemption, the rival may have finished long ago.
         let is_first = pending.outbid == 1 && matches!(pending.phase, Phase::Prepare { .. });
-        // The backoff stops growing once it has room for two rounds of each other member. Beyond that, a proposer would only lose
-        // more turns to the rivals that have waited less.
+        // The backoff stops growing once it has room for two rounds of each other member. Beyond that, a
+        // proposer would only lose more turns to the rivals that have waited less.
         let steps_max = (cx.view.members.len() as u32 / 2).clamp(1, BACKOFF_STEPS_MAX);
         let jitter = cx.rng.duration(Duration::ZERO..round_time * (4 * pending.outbid.min(steps_max)));
         let pause = if is_first { Duration::ZERO } else { 3 * round_time + jitter };
-        // Skip the ballots that the rival can use until this node is back. No proposer makes a change in less than a microsecond.
+        // Skip the ballots that the rival can use until this node is back. No proposer makes a change in less
+        // than a microsecond.
         let counter = ballot.counter.saturating_add((pause + round_time).as_micros() as u64);
         cx.ordinals.observe(Ordinal { counter, ..ballot });
         if is_first {
@@ -388,7 +396,8 @@ impl Coordinator {
         }
     }
 
-    /// Returns the value if a quorum has accepted the same proposal. Otherwise runs Paxos to decide the one in flight.
+    /// Returns the value if a quorum has accepted the same proposal. Otherwise runs Paxos to decide the one
+    /// in flight.
     pub(super) fn acceptors_read(&mut self, cx: &mut Ctx, pending: Box<Pending>) {
         let Phase::Read { replies, .. } = &pending.phase else { return self.put(pending) };
         let mut accepted = replies.iter().map(|(_, reply)| match reply.record.as_deref() {

@@ -1,4 +1,5 @@
-//! Hedged requests (Dean and Barroso 2013): a read asks one more replica if a reply takes longer than 95 % of recent ones.
+//! Hedged requests (Dean and Barroso 2013): a read asks one more replica if a reply takes longer than 95 % of
+//! recent ones.
 //!
 //! A budget bounds the extra load, so that hedging does not overload a cluster that is already slow.
 

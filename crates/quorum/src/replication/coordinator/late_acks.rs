@@ -1,5 +1,5 @@
-//! Tracks acknowledgements that arrive after an operation returns, so that session tokens can drop fully replicated
-//! versions.
+//! Tracks acknowledgements that arrive after an operation returns, so that session tokens can drop fully
+//! replicated versions.
 
 use std::collections::BTreeMap;
 

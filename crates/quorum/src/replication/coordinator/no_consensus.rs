@@ -1,5 +1,5 @@
-//! Stands in for the proposer without the `consensus` feature. The node then has no consensus keyspace, so only a stray
-//! reply leads here.
+//! Stands in for the proposer without the `consensus` feature. The node then has no consensus keyspace, so
+//! only a stray reply leads here.
 
 use quorate_storage::Key;
 

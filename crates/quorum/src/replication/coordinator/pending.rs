@@ -88,8 +88,8 @@ pub(super) enum Origin {
 /// A change of a consensus register that may have been accepted somewhere.
 #[derive(Clone, Debug)]
 pub(super) struct Proposed {
-    /// The ballots under which it was proposed. Any of them can still be chosen until a quorum accepts a later proposal
-    /// of this node.
+    /// The ballots under which it was proposed. Any of them can still be chosen until a quorum accepts a
+    /// later proposal of this node.
     pub(super) ballots: Vec<Ordinal>,
     /// The value that the change produced.
     pub(super) value: Option<Bytes>,
@@ -100,7 +100,8 @@ pub(super) struct Proposed {
 pub(super) enum Phase {
     /// Waits for an earlier change of the key, or for a reservation of timestamps or ordinals.
     Waiting,
-    /// Reads records and digests. `is_behind` is set while the replies are enough for the level, but not for the session.
+    /// Reads records and digests. `is_behind` is set while the replies are enough for the level, but not for
+    /// the session.
     Read { replies: Vec<(NodeId, ReadResult)>, is_behind: bool },
     /// Updates stale replicas before the read returns.
     Repair { record: Box<Record>, digest: u128 },
@@ -170,8 +171,8 @@ impl Pending {
         }
     }
 
-    /// Makes the session's next write later than this unacknowledged one, which may still appear. A timestamp that a
-    /// replica found too far ahead is skipped, because it would block the session.
+    /// Makes the session's next write later than this unacknowledged one, which may still appear. A timestamp
+    /// that a replica found too far ahead is skipped, because it would block the session.
     pub(super) fn remember_attempt(&mut self) {
         let (Phase::Write { context, .. }, Some(token)) = (&self.phase, &mut self.session) else { return };
         let has_drifted = |entry: &Entry| entry.state == State::Refused(Refusal::Drift);
@@ -186,8 +187,8 @@ impl Pending {
         self.ask_those(cx, ask, |_| true)
     }
 
-    /// The same request for each wanted replica, in order of preference: this node, its zone, the others, those that have
-    /// stopped answering or are unwell, then suspects.
+    /// The same request for each wanted replica, in order of preference: this node, its zone, the others,
+    /// those that have stopped answering or are unwell, then suspects.
     pub(super) fn ask_those(&self, cx: &Ctx, ask: Ask, is_wanted: impl Fn(NodeId) -> bool) -> Vec<Entry> {
         let local = cx.zone();
         let mut owners = self.owners.all();
@@ -245,12 +246,14 @@ impl Pending {
         self.session.as_ref().is_some_and(|token| token.dependencies.is_before(&self.key, before))
     }
 
-    /// Whether the token has no room for another under-replicated key, and this read can make room by repairing.
+    /// Whether the token has no room for another under-replicated key, and this read can make room by
+    /// repairing.
     pub(super) fn token_is_full(&self) -> bool {
         !self.level.is_local() && self.session.as_ref().is_some_and(|token| token.dependencies.is_full())
     }
 
-    /// How far this node's clock is ahead of the replicas that have rejected the timestamp, if that explains the rejections.
+    /// How far this node's clock is ahead of the replicas that have rejected the timestamp, if that explains
+    /// the rejections.
     pub(super) fn drift(&self, cx: &Ctx) -> Option<Duration> {
         let rejecting =
             self.round.entries.iter().filter(|entry| entry.state == State::Refused(Refusal::Drift));
@@ -262,7 +265,8 @@ impl Pending {
 
     /// The error to return if the operation ends now.
     ///
-    /// It is `Indeterminate` whenever a replica may have stored the write. The other errors promise that there was no effect.
+    /// It is `Indeterminate` whenever a replica may have stored the write. The other errors promise that
+    /// there was no effect.
     pub(super) fn failure(&self) -> Error {
         let short = self.round.tally.standing();
         let unanswered = Error::Unanswered { answered: short.have, needed: short.needed };

@@ -4,7 +4,8 @@
 //! 2. If a digest matches no record, the coordinator fetches that replica's record too.
 //! 3. It merges the records. Newer versions replace older ones, and concurrent ones become siblings.
 //! 4. In a session, it checks that the result has what the session has seen. Otherwise it asks more replicas.
-//! 5. [Read repair](super::read_repair) sends the result to the stale replicas, and the client gets its reply.
+//! 5. [Read repair](super::read_repair) sends the result to the stale replicas, and the client gets its
+//!    reply.
 
 use bytes::Bytes;
 use quorate_core::NodeId;
@@ -47,7 +48,8 @@ enum SessionCheck {
 }
 
 impl Merged {
-    /// Merges the records in the replies. If they are all the same, the first is used without encoding it again.
+    /// Merges the records in the replies. If they are all the same, the first is used without encoding it
+    /// again.
     fn of(replies: &[(NodeId, ReadResult)], manner: Manner) -> Self {
         let mut records =
             replies.iter().filter_map(|(_, reply)| Some((reply.digest, reply.record.as_deref()?)));
@@ -71,7 +73,8 @@ impl Merged {
         self.digest = digest(Some(&self.bytes));
     }
 
-    /// Whether a sibling depends on a missing version of its own key, which was past the grace period at the write.
+    /// Whether a sibling depends on a missing version of its own key, which was past the grace period at the
+    /// write.
     fn lacks_cause(&self, key: &Key) -> bool {
         let Record::Causal(set) = &self.record else { return false };
         set.values().filter_map(|sibling| sibling.dependencies.seen(key)).any(|seen| !self.record.has(&seen))
@@ -79,8 +82,8 @@ impl Merged {
 }
 
 impl Coordinator {
-    /// Asks the first replica for its record and the others for digests. All acceptors return records, because their
-    /// promises differ.
+    /// Asks the first replica for its record and the others for digests. All acceptors return records,
+    /// because their promises differ.
     pub(super) fn start_read(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         let rest = if pending.manner == Manner::Consensus { Ask::Read } else { Ask::Digest };
         let mut asks = pending.ask_all(cx, rest);
@@ -143,13 +146,14 @@ impl Coordinator {
         };
         let missing: Vec<NodeId> =
             replies.iter().filter(|(_, reply)| !is_known(reply)).map(|(node, _)| *node).collect();
-        // A digest that matches no record may stand for a newer version, so it cannot count toward the level. Its replica may
-        // fail to send the record, so the other replies are used if they suffice.
+        // A digest that matches no record may stand for a newer version, so it cannot count toward the level.
+        // Its replica may fail to send the record, so the other replies are used if they suffice.
         let counts = |node: NodeId| pending.round.tally.has(node) && !missing.contains(&node);
         if !missing.is_empty() && pending.round.tally.shortfall(counts).is_some() {
             return self.fetch_records(cx, pending, &missing);
         }
-        // A record from the far future that no second replica confirms is left out, as if its replica had not answered.
+        // A record from the far future that no second replica confirms is left out, as if its replica had not
+        // answered.
         if let Some(node) = replica_with_broken_clock(cx, replies) {
             if let Phase::Read { replies, .. } = &mut pending.phase {
                 replies.retain(|(other, _)| *other != node);
@@ -234,7 +238,8 @@ impl Coordinator {
         self.put(pending);
     }
 
-    /// Replies to a read, and records the result in its session. `settled` says how many replicas hold the result.
+    /// Replies to a read, and records the result in its session. `settled` says how many replicas hold the
+    /// result.
     pub(super) fn read_done(
         &mut self,
         cx: &mut Ctx,
@@ -269,9 +274,11 @@ impl Coordinator {
     }
 }
 
-/// Checks a read's result against its session: read-your-writes, monotonic reads and the causes of what it returns.
+/// Checks a read's result against its session: read-your-writes, monotonic reads and the causes of what it
+/// returns.
 ///
-/// `missing` are the replicas of which only a digest is known. The session forgets a version that the replies show to be gone.
+/// `missing` are the replicas of which only a digest is known. The session forgets a version that the replies
+/// show to be gone.
 fn check_session(cx: &Ctx, pending: &mut Pending, found: &Merged, missing: &[NodeId]) -> SessionCheck {
     let (Some(token), Phase::Read { replies, .. }) = (&pending.session, &pending.phase) else {
         return SessionCheck::Passed;
@@ -287,8 +294,9 @@ fn check_session(cx: &Ctx, pending: &mut Pending, found: &Merged, missing: &[Nod
         return SessionCheck::Passed;
     }
 
-    // The version that the session has seen is missing. If a quorum held it, it can only be missing from another quorum
-    // because it was deleted and purged. Any other version may have been lost, with a disk or a corrupt record.
+    // The version that the session has seen is missing. If a quorum held it, it can only be missing from
+    // another quorum because it was deleted and purged. Any other version may have been lost, with a disk or
+    // a corrupt record.
     let was_on_quorum = token.dependencies.is_settled(&pending.key);
     let needed = if was_on_quorum { Durability::Quorum } else { Durability::Everywhere };
     if !pending.has_old_session_entry(cx) || answered < needed {
@@ -304,7 +312,8 @@ fn check_session(cx: &Ctx, pending: &mut Pending, found: &Merged, missing: &[Nod
     SessionCheck::Passed
 }
 
-/// Finds a replica that alone holds a last-writer-wins record from the far future, which would hide later writes.
+/// Finds a replica that alone holds a last-writer-wins record from the far future, which would hide later
+/// writes.
 fn replica_with_broken_clock(cx: &Ctx, replies: &[(NodeId, ReadResult)]) -> Option<NodeId> {
     let is_broken = |reply: &ReadResult| {
         matches!(

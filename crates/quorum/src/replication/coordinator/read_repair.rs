@@ -1,14 +1,19 @@
-//! Read repair (Dynamo, section 5): a read sends its merged result to the replicas that answered with something else.
+//! Read repair (Dynamo, section 5): a read sends its merged result to the replicas that answered with
+//! something else.
 //!
 //! [`Config::repair`](crate::Config::repair) chooses when:
 //!
-//! - **In the background.** The client gets its reply at once, and a lost repair is not repeated. A later read may return an older value.
-//! - **Blocking.** The reply waits until as many replicas as the read's level needs hold the result. After a quorum read, no later
-//!   quorum read can then return an older value. Concurrent reads with the same result share one repair.
+//! - **In the background.** The client gets its reply at once, and a lost repair is not repeated. A later
+//!   read may return an older value.
+//! - **Blocking.** The reply waits until as many replicas as the read's level needs hold the result. After a
+//!   quorum read, no later quorum read can then return an older value. Concurrent reads with the same result
+//!   share one repair.
 //!
-//! A repair is an ordinary write request. The replica merges it into its own record, so a repair never undoes a newer write.
+//! A repair is an ordinary write request. The replica merges it into its own record, so a repair never undoes
+//! a newer write.
 //!
-//! In this file, `self.put(pending)` is not a write. It puts the read back, to wait for a reply or for its timer.
+//! In this file, `self.put(pending)` is not a write. It puts the read back, to wait for a reply or for its
+//! timer.
 
 use std::collections::BTreeMap;
 
@@ -77,8 +82,8 @@ impl Coordinator {
         self.read_done(cx, pending, &merged.record, settled);
     }
 
-    /// Acts on the result of a read that this node has started for its own maintenance. Such a read is unrelated to
-    /// [`Repair::Background`].
+    /// Acts on the result of a read that this node has started for its own maintenance. Such a read is
+    /// unrelated to [`Repair::Background`].
     fn use_background_read(&mut self, cx: &mut Ctx, pending: &Pending, merged: &Merged, stale: &[NodeId]) {
         match pending.origin {
             Origin::Background(Background::Rebuild) => {
@@ -120,14 +125,16 @@ impl Coordinator {
         let read_tally = pending.round.tally.clone();
         pending.phase = Phase::Repair { record: Box::new(record), digest };
         self.begin(cx, &mut pending, asks, First::Everyone);
-        // A replica reports only what is durable, so one that has answered with the result counts as having acknowledged it.
+        // A replica reports only what is durable, so one that has answered with the result counts as having
+        // acknowledged it.
         for node in up_to_date {
             pending.round.tally.carry(node, &read_tally);
         }
         self.repair_met(cx, pending);
     }
 
-    /// Finishes a blocking repair if as many replicas as its level needs hold the record. Otherwise the read keeps waiting.
+    /// Finishes a blocking repair if as many replicas as its level needs hold the record. Otherwise the read
+    /// keeps waiting.
     pub(super) fn repair_met(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         if !pending.round.tally.is_met() {
             return self.put(pending);
@@ -187,7 +194,8 @@ impl Coordinator {
 
 /// The configured mode, unless the read's guarantees need a blocking repair.
 ///
-/// A session's token lists the versions that it has read and that a quorum may lack. It is full when it has no room for more.
+/// A session's token lists the versions that it has read and that a quorum may lack. It is full when it has
+/// no room for more.
 fn repair_mode(cx: &Ctx, pending: &Pending, record: &Record, settled: Durability) -> Repair {
     // A register is linearizable only if no later read can return an older value.
     let is_register = pending.manner == Manner::Register;

@@ -1,8 +1,9 @@
 //! The first round of a write to a linearizable register (ABD: Attiya, Bar-Noy and Dolev 1995).
 //!
-//! The coordinator asks a quorum for their tags, and [writes](Coordinator::write) the value under a higher tag. That quorum
-//! intersects the quorum of each completed write, so the new value supersedes them all. The other half of the algorithm is in
-//! [`read_repair`](super::read_repair): a read writes its result back to a quorum before it returns.
+//! The coordinator asks a quorum for their tags, and [writes](Coordinator::write) the value under a higher
+//! tag. That quorum intersects the quorum of each completed write, so the new value supersedes them all. The
+//! other half of the algorithm is in [`read_repair`](super::read_repair): a read writes its result back to a
+//! quorum before it returns.
 
 use super::pending::{Pending, Phase};
 use super::{Coordinator, First, UNEXPECTED};

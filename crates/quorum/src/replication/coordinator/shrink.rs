@@ -25,7 +25,8 @@ pub(super) fn shrink(cx: &Ctx, pending: &Pending, record: &mut Record) -> bool {
             if !is_due || lowest_generation(pending) < state.generation() {
                 return false;
             }
-            // No replica writes in an earlier generation any more, so the merged state has all updates of those.
+            // No replica writes in an earlier generation any more, so the merged state has all updates of
+            // those.
             state.compact(state.generation());
             state.start_generation();
             true
@@ -34,8 +35,8 @@ pub(super) fn shrink(cx: &Ctx, pending: &Pending, record: &mut Record) -> bool {
     }
 }
 
-/// Whether the reader does not get a value because it has expired. The replicas keep the value until this node's clock and most
-/// others agree, so that one wrong clock deletes nothing.
+/// Whether the reader does not get a value because it has expired. The replicas keep the value until this
+/// node's clock and most others agree, so that one wrong clock deletes nothing.
 pub(super) fn is_hidden(cx: &Ctx, record: &Record) -> bool {
     let Record::LastWriter(latest) = record else { return false };
     latest.expires.is_some_and(|time| cx.majority_wall().is_some_and(|now| now >= time))
@@ -45,7 +46,8 @@ fn has_passed(cx: &Ctx, time: Time) -> bool {
     cx.clock.time(cx.now).is_some_and(|now| now >= time)
 }
 
-/// Whether `time`, which has passed here, has also passed on most known clocks of the members, within the allowed skew.
+/// Whether `time`, which has passed here, has also passed on most known clocks of the members, within the
+/// allowed skew.
 fn most_clocks_agree(cx: &Ctx, time: Time) -> bool {
     // A node that has heard from no peer cannot tell whether its clock is right.
     if cx.peer_clocks.is_empty() && !cx.peers().is_empty() {
@@ -77,7 +79,8 @@ fn lowest_generation(pending: &Pending) -> u32 {
     replies.iter().map(|(_, reply)| generation(reply)).min().unwrap_or(0)
 }
 
-/// Whether a set, map or counter with this many writers and removed dots in its generation needs a compaction.
+/// Whether a set, map or counter with this many writers and removed dots in its generation needs a
+/// compaction.
 pub(crate) fn is_crowded(cx: &Ctx, metadata_len: usize) -> bool {
     metadata_len > cx.cap(METADATA_MAX)
 }

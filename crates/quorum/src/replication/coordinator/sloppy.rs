@@ -1,11 +1,11 @@
 //! Sloppy quorums (Dynamo, section 4.6): a write stays available while its replicas are down.
 //!
-//! For each replica that is down, the coordinator sends the record to a fallback node outside the key's replicas. That node stores it
-//! as a hint, and [hands it off](crate::replication::hinted_handoff) when the replica returns. The write succeeds once enough hosts
-//! have the record, as a replica or as a hint.
+//! For each replica that is down, the coordinator sends the record to a fallback node outside the key's
+//! replicas. That node stores it as a hint, and [hands it off](crate::replication::hinted_handoff) when the
+//! replica returns. The write succeeds once enough hosts have the record, as a replica or as a hint.
 //!
-//! Reads ask only replicas. A sloppy write therefore need not intersect a read's quorum, and can stay invisible until its hints are
-//! delivered.
+//! Reads ask only replicas. A sloppy write therefore need not intersect a read's quorum, and can stay
+//! invisible until its hints are delivered.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,8 @@ use crate::types::message::Ask;
 use crate::types::tally::Shortfall;
 use crate::types::view::{Member, Owners};
 
-/// Asks one fallback node to store a hint for each replica that `is_down`. Does nothing for a write with a strict quorum.
+/// Asks one fallback node to store a hint for each replica that `is_down`. Does nothing for a write with a
+/// strict quorum.
 pub(super) fn ask_fallbacks(
     cx: &mut Ctx,
     pending: &mut Pending,
@@ -51,7 +52,8 @@ pub(super) fn ask_fallbacks(
     }
 }
 
-/// Whether enough hosts have stored the write, as a replica or as a fallback node. Nodes on one host fail together, so they count once.
+/// Whether enough hosts have stored the write, as a replica or as a fallback node. Nodes on one host fail
+/// together, so they count once.
 pub(super) fn is_met(cx: &Ctx, pending: &Pending, sloppy: Sloppy) -> bool {
     let owners = pending.owners.all();
     let replicas = owners.iter().filter(|member| pending.round.tally.has(member.node));
@@ -60,7 +62,8 @@ pub(super) fn is_met(cx: &Ctx, pending: &Pending, sloppy: Sloppy) -> bool {
     hosts.len() >= usize::from(sloppy.nodes.max(1))
 }
 
-/// How far a sloppy write falls short if each live replica takes it, and a fallback node for each of the rest.
+/// How far a sloppy write falls short if each live replica takes it, and a fallback node for each of the
+/// rest.
 pub(super) fn shortfall(cx: &Ctx, sloppy: Sloppy, owners: &Owners) -> Option<Shortfall> {
     let needed = usize::from(sloppy.nodes.max(1));
     let is_alive = |member: &&Member| !cx.is_suspected(member.node);

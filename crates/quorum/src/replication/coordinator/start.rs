@@ -37,7 +37,8 @@ impl Coordinator {
         }
     }
 
-    /// Starts a read for a backup. The reply is a [`Done::Value`](crate::types::operation::Done::Value) with the merged records of a quorum.
+    /// Starts a read for a backup. The reply is a [`Done::Value`](crate::types::operation::Done::Value) with
+    /// the merged records of a quorum.
     #[cfg(all(feature = "backup", feature = "scan"))]
     pub(crate) fn export(&mut self, cx: &mut Ctx, peers: &mut Peers, id: OperationId, key: Key) {
         let action = match cx.manner_of(key.keyspace) {
@@ -107,8 +108,8 @@ impl Coordinator {
                 self.start_read(cx, pending)
             }
             _ if pending.is_update(cx) => self.start_tag(cx, pending),
-            // The session has seen a later view, so this node may have been removed, and the write's readers would not see what it
-            // depends on. A quorum read first brings this node the later view.
+            // The session has seen a later view, so this node may have been removed, and the write's readers
+            // would not see what it depends on. A quorum read first brings this node the later view.
             (Action::Put { .. } | Action::PutSloppy { .. }, _)
                 if !pending.maybe_written
                     && pending.session.as_ref().is_some_and(|it| it.epoch > cx.view.epoch) =>
@@ -116,7 +117,8 @@ impl Coordinator {
                 pending.level = Level::QUORUM;
                 self.start_read(cx, pending);
             }
-            // The version that the write would depend on may have been purged. A read first checks that it still exists.
+            // The version that the write would depend on may have been purged. A read first checks that it
+            // still exists.
             (_, Manner::Causal) if pending.attempt == 0 && pending.has_old_session_entry(cx) => {
                 pending.level = Level::ONE;
                 self.start_read(cx, pending);
@@ -137,7 +139,8 @@ impl Coordinator {
         }
     }
 
-    /// Repeats the current round in a new epoch. A write keeps its version, so that it does not become two writes.
+    /// Repeats the current round in a new epoch. A write keeps its version, so that it does not become two
+    /// writes.
     pub(super) fn restart(&mut self, cx: &mut Ctx, mut pending: Box<Pending>) {
         self.leave_repair(cx, &pending, None);
         match std::mem::replace(&mut pending.phase, Phase::Waiting) {
@@ -205,7 +208,8 @@ impl Pending {
     }
 }
 
-/// Checks that the keyspace and all members support an action of this size. Returns the keyspace's consistency mode.
+/// Checks that the keyspace and all members support an action of this size. Returns the keyspace's
+/// consistency mode.
 fn check_request(
     cx: &mut Ctx,
     peers: &mut Peers,
@@ -236,7 +240,8 @@ fn check_request(
     Ok(manner)
 }
 
-/// Fails at once if the level is out of reach. Nothing was sent yet, so the caller knows that there was no effect.
+/// Fails at once if the level is out of reach. Nothing was sent yet, so the caller knows that there was no
+/// effect.
 fn check_availability(cx: &mut Ctx, peers: &mut Peers, pending: &Pending) -> Result<(), Error> {
     let alive = |node| !cx.is_suspected(node) && peers.rejected(node).is_none();
     let short = match pending.sloppy {
@@ -269,7 +274,8 @@ fn empty_tally(cx: &Ctx, owners: &Owners, level: Level) -> Tally {
 fn session_level(cx: &Ctx, token: &Token, key: &Key, mut level: Level, owners: &Owners) -> Level {
     let dependencies = &token.dependencies;
     let majority = owners.sets().map(|set| set.len() / 2 + 1).max().unwrap_or(1) as u8;
-    // This applies to tracked keys too: the entry may name an older version, or a sibling, of the evicted one.
+    // This applies to tracked keys too: the entry may name an older version, or a sibling, of the evicted
+    // one.
     level = at_least(level, dependencies.floor(key), majority);
     if token.epoch > cx.view.epoch {
         // This node may have been removed. A quorum tells it so.
@@ -294,7 +300,8 @@ fn at_least(level: Level, floor: Floor, majority: u8) -> Level {
     }
 }
 
-/// Validates the use of a data type or a time to live. Names the feature if the action writes a record that needs it.
+/// Validates the use of a data type or a time to live. Names the feature if the action writes a record that
+/// needs it.
 fn new_feature(action: &Action, kind: Kind, has_session: bool) -> Result<Option<&'static str>, Error> {
     let invalid = |field, reason| Err(Error::Invalid { field, reason });
     let ttl = match action {
@@ -320,7 +327,8 @@ fn new_feature(action: &Action, kind: Kind, has_session: bool) -> Result<Option<
     }
 }
 
-/// Limits the size of a value, or of what an update adds. An update may remove as much as a merged record can hold.
+/// Limits the size of a value, or of what an update adds. An update may remove as much as a merged record can
+/// hold.
 fn check_size(cx: &Ctx, value: &Bytes, kind: Kind) -> Result<(), Error> {
     let invalid = |field, reason| Err(Error::Invalid { field, reason });
     let mut value_bytes = value.len();

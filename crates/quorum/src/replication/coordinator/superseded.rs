@@ -1,8 +1,9 @@
-//! Repeats a last-writer-wins write with a new timestamp when a slow clock would make it lose to an earlier write.
+//! Repeats a last-writer-wins write with a new timestamp when a slow clock would make it lose to an earlier
+//! write.
 //!
-//! A replica that holds a later timestamp answers with it, and with how long it has held that value. If the value was there before
-//! the write was sent, the write is the later one in real time and should win. The coordinator then repeats it, at most once, with a
-//! timestamp above the stored one.
+//! A replica that holds a later timestamp answers with it, and with how long it has held that value. If the
+//! value was there before the write was sent, the write is the later one in real time and should win. The
+//! coordinator then repeats it, at most once, with a timestamp above the stored one.
 
 use std::time::Duration;
 
@@ -21,7 +22,8 @@ pub(super) struct Superseded {
     pub(super) sent: Option<Time>,
     /// The replicas whose value arrived before that time.
     pub(super) owners: Vec<NodeId>,
-    /// The replicas whose value has a timestamp of the same millisecond, and may have arrived before or after.
+    /// The replicas whose value has a timestamp of the same millisecond, and may have arrived before or
+    /// after.
     pub(super) tied: Vec<NodeId>,
     /// Whether the write has its second timestamp. Any later value has arrived since.
     is_final: bool,
@@ -54,8 +56,8 @@ impl Coordinator {
     }
 }
 
-/// Records that a replica has a later value. If that arrived after this write was sent, it is concurrent or later,
-/// and wins.
+/// Records that a replica has a later value. If that arrived after this write was sent, it is concurrent or
+/// later, and wins.
 pub(super) fn note_superseded(
     cx: &mut Ctx,
     pending: &mut Pending,
@@ -90,8 +92,8 @@ pub(super) fn verdict(cx: &Ctx, pending: &Pending) -> Verdict {
     if pending.session.is_none() {
         return Verdict::Again;
     }
-    // If a replica has stored the write, another session may have read it there and overwritten it. A repeat would make
-    // it reappear to that session.
+    // If a replica has stored the write, another session may have read it there and overwritten it. A repeat
+    // would make it reappear to that session.
     let owners = pending.owners.all();
     if owners.iter().any(|member| has_it(member.node)) {
         Verdict::Stands

@@ -1,11 +1,13 @@
 //! Updates a set, map or counter at most once.
 //!
-//! 1. The coordinator asks the replicas for [tickets](crate::replication::replica::Ticket), until the level is met. A failure up to here
-//!    has no effect, and a replica that is dead or has overdue storage is never chosen.
-//! 2. One replica that has answered applies the update. Unlike a causal write, it goes to no second replica while the first
-//!    may have applied it.
+//! 1. The coordinator asks the replicas for [tickets](crate::replication::replica::Ticket), until the level
+//!    is met. A failure up to here has no effect, and a replica that is dead or has overdue storage is never
+//!    chosen.
+//! 2. One replica that has answered applies the update. Unlike a causal write, it goes to no second replica
+//!    while the first may have applied it.
 //! 3. The coordinator sends the resulting record to the other replicas.
-//! 4. If the key has moved away from the applying replica meanwhile, the coordinator [confirms](Coordinator::confirm_update) the update.
+//! 4. If the key has moved away from the applying replica meanwhile, the coordinator
+//!    [confirms](Coordinator::confirm_update) the update.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{NodeId, StoreId};
@@ -106,7 +108,8 @@ impl Coordinator {
     }
 
     pub(super) fn update_refused(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, refusal: Refusal) {
-        // The replica remembers these refusals for as long as the ticket is valid, so it applies no copy of the request.
+        // The replica remembers these refusals for as long as the ticket is valid, so it applies no copy of
+        // the request.
         let has_moved = matches!(
             refusal,
             Refusal::StaleView | Refusal::OwnerBehind | Refusal::StaleRoster | Refusal::NotOwner
@@ -127,7 +130,8 @@ impl Coordinator {
 
     /// Reads the key of an update that has [lost its applier](Pending::has_lost_applier).
     ///
-    /// A compaction without the applier may have read the other replicas before they had the update, and would then drop it.
+    /// A compaction without the applier may have read the other replicas before they had the update, and
+    /// would then drop it.
     pub(super) fn confirm_update(
         &mut self,
         cx: &mut Ctx,
@@ -141,8 +145,8 @@ impl Coordinator {
 }
 
 impl Unconfirmed {
-    /// The update is safe if a replica holds it and is still in its generation. A compaction of that generation has then yet to read
-    /// that replica.
+    /// The update is safe if a replica holds it and is still in its generation. A compaction of that
+    /// generation has then yet to read that replica.
     pub(super) fn result(self, found: &Record, needed: usize) -> Result<Done, Error> {
         let written = Record::decode(&self.record);
         let is_safe = match (found, &written) {
@@ -161,7 +165,8 @@ impl Pending {
         matches!(self.action, Action::Put { .. }) && cx.data_type_of(self.key.keyspace).is_some()
     }
 
-    /// Whether the replica that has applied this update has since left the key's replicas, or has lost its disk.
+    /// Whether the replica that has applied this update has since left the key's replicas, or has lost its
+    /// disk.
     pub(super) fn has_lost_applier(&self, cx: &Ctx) -> bool {
         self.updating.applier.as_ref().is_some_and(|Applier { node, store }| {
             !self.owners.has_current(*node) || cx.roster.known(*node) != *store

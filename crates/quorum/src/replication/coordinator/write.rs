@@ -1,11 +1,12 @@
 //! The write path: gives a value its version, and sends the record to all replicas.
 //!
-//! The write succeeds once as many replicas as its level needs (W) have stored the record durably. A replica merges the record into
-//! its own, so duplicates and reordering do no harm. The replicas that have not acknowledged by then are left to
-//! [hinted handoff](crate::replication::hinted_handoff). A write that fails is not rolled back.
+//! The write succeeds once as many replicas as its level needs (W) have stored the record durably. A replica
+//! merges the record into its own, so duplicates and reordering do no harm. The replicas that have not
+//! acknowledged by then are left to [hinted handoff](crate::replication::hinted_handoff). A write that fails
+//! is not rolled back.
 //!
-//! A last-writer-wins value gets its version here. [`causal`](super::causal) and [`register`](super::register) writes need a round for
-//! that, and then continue at [`Coordinator::write`].
+//! A last-writer-wins value gets its version here. [`causal`](super::causal) and
+//! [`register`](super::register) writes need a round for that, and then continue at [`Coordinator::write`].
 
 use std::time::Duration;
 
@@ -71,8 +72,8 @@ impl Coordinator {
 
     /// Sends a record to the replicas. `context` is for the writer's next write.
     ///
-    /// `stored_by` is the reply of a replica that has stored the record while assigning its dot. That reply counts as an acknowledgement,
-    /// if it is of the current epoch.
+    /// `stored_by` is the reply of a replica that has stored the record while assigning its dot. That reply
+    /// counts as an acknowledgement, if it is of the current epoch.
     pub(super) fn write(
         &mut self,
         cx: &mut Ctx,
@@ -158,7 +159,8 @@ impl Coordinator {
             }
             pending.remember(cx, &written, settled, None);
         }
-        // The remaining replicas usually acknowledge in a moment. Hinted handoff waits for that, and stores hints if they do not.
+        // The remaining replicas usually acknowledge in a moment. Hinted handoff waits for that, and stores
+        // hints if they do not.
         if !lacking.is_empty() && cx.config.hand_off != HandOff::Never {
             let sent_at = pending.round.entries.iter().map(|entry| entry.asked).min().unwrap_or(cx.now);
             let number = pending.number;

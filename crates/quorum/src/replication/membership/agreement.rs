@@ -1,7 +1,7 @@
 //! Agreement on the next view: a CASPaxos register whose acceptors are the current members.
 //!
-//! Only a joint view that directly follows a view without a change is adopted without it. Such a view keeps the members,
-//! so it cannot split the cluster.
+//! Only a joint view that directly follows a view without a change is adopted without it. Such a view keeps
+//! the members, so it cannot split the cluster.
 
 use std::collections::BTreeMap;
 
@@ -174,7 +174,8 @@ impl Agreement {
             self.chosen = Some(round.value);
             return true;
         }
-        // A value that an acceptor has reported may have been chosen, so it takes the place of this node's own.
+        // A value that an acceptor has reported may have been chosen, so it takes the place of this node's
+        // own.
         match round.latest.take().map(|(_, latest)| latest) {
             Some(latest) if latest.view.epoch > cx.view.epoch => round.value = latest,
             // This node's view is a rival of the agreed one, and only a later view can replace it.
@@ -193,7 +194,8 @@ impl Agreement {
 
     /// Drops what the new current view makes obsolete.
     pub(super) fn view_changed(&mut self, cx: &mut Ctx, old: &View) {
-        // The new view may be one that was adopted without agreement, so the votes in the one before still count.
+        // The new view may be one that was adopted without agreement, so the votes in the one before still
+        // count.
         let is_obsolete = |(ballot, _): &mut (Ballot, _)| {
             old.members != cx.view.members || ballot.epoch.saturating_add(1) < cx.view.epoch
         };
@@ -215,8 +217,8 @@ impl Agreement {
         self.schedule_settling(cx);
     }
 
-    /// Has a replaced store regain its vote at once. That needs the members from which the store has just caught up, and the
-    /// operator may take one of them away as soon as this node is ready.
+    /// Has a replaced store regain its vote at once. That needs the members from which the store has just
+    /// caught up, and the operator may take one of them away as soon as this node is ready.
     pub(crate) fn caught_up(&mut self, cx: &mut Ctx) {
         if self.votes.has_forgotten && self.is_unsettled(cx) {
             self.settle_at = Some(cx.now);
@@ -225,13 +227,14 @@ impl Agreement {
         self.schedule_settling(cx);
     }
 
-    /// Whether the members could not yet agree on a view without another of them. The wait is bounded, because a member may
-    /// have been given up.
+    /// Whether the members could not yet agree on a view without another of them. The wait is bounded,
+    /// because a member may have been given up.
     pub(crate) fn is_regaining_vote(&self, cx: &Ctx) -> bool {
         self.votes.has_forgotten && cx.now < self.regain_until
     }
 
-    /// Proposes the current view, which finishes the work of a crashed proposer, or restores this acceptor's memory.
+    /// Proposes the current view, which finishes the work of a crashed proposer, or restores this acceptor's
+    /// memory.
     pub(super) fn wake(&mut self, cx: &mut Ctx, peers: &Peers) {
         if self.settle_at.take_if(|at| *at <= cx.now).is_none() {
             return;
@@ -272,7 +275,8 @@ impl Round {
         cx.view.members.iter().map(|member| member.node).filter(|node| !self.voters.contains_key(node))
     }
 
-    /// The members whose votes are not needed. A loss that was accepted outside a change concerns only state transfer.
+    /// The members whose votes are not needed. A loss that was accepted outside a change concerns only state
+    /// transfer.
     fn forsaken(&self, cx: &Ctx) -> Vec<NodeId> {
         let mut forsaken = if cx.view.next.is_some() { cx.forsaken_for(cx.config.node) } else { Vec::new() };
         forsaken.extend(&self.lost);

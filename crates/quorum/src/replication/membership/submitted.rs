@@ -113,7 +113,8 @@ impl Submitted {
 }
 
 impl Membership {
-    /// Works on the earliest submitted view that can follow the current one. Returns it if it needs no agreement.
+    /// Works on the earliest submitted view that can follow the current one. Returns it if it needs no
+    /// agreement.
     pub(super) fn poll_submitted(&mut self, cx: &mut Ctx, peers: &Peers) -> Option<View> {
         if self.submitted.deadline()? > cx.now {
             return None;
@@ -122,10 +123,12 @@ impl Membership {
         for view in &self.submitted.views {
             let relation = relation(cx, view);
             let lagging = self.lagging(cx, view, cx.view.epoch);
-            // A member that was started with this view on a new disk catches up afterwards, as after any lost disk.
+            // A member that was started with this view on a new disk catches up afterwards, as after any lost
+            // disk.
             let spare = view.members.len().min(view.replicas.into()).saturating_sub(1) / 2;
             let is_ready = lagging.len() <= spare && lagging.iter().all(|node| peers.is_ahead(cx, *node));
-            // Release 0.1.0 transfers state even for a change that keeps the members, and needs the joint view for that.
+            // Release 0.1.0 transfers state even for a change that keeps the members, and needs the joint
+            // view for that.
             let completes = relation == Relation::Completes
                 || (cx.view.next.as_ref() == Some(&view.members) && peers.has_older_member(cx));
             match relation {

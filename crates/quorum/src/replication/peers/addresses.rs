@@ -1,4 +1,5 @@
-//! The transport addresses that nodes advertise. Hellos spread them, so a node that knows one seed reaches all members.
+//! The transport addresses that nodes advertise. Hellos spread them, so a node that knows one seed reaches
+//! all members.
 
 use bytes::BytesMut;
 use quorate_core::NodeId;
@@ -21,7 +22,8 @@ impl Addresses {
         )
     }
 
-    /// The addresses to send to a peer. A peer outside the view also gets those of the other outsiders, which it may want to add.
+    /// The addresses to send to a peer. A peer outside the view also gets those of the other outsiders, which
+    /// it may want to add.
     pub(crate) fn for_peer(&self, cx: &Ctx, peer: NodeId) -> Self {
         let mut addresses = self.of_view(cx);
         if cx.view.member(peer).is_none() {
@@ -32,7 +34,8 @@ impl Addresses {
         addresses
     }
 
-    /// The nodes outside the view, except this one and `peer`. The highest IDs come first, because they tend to be new.
+    /// The nodes outside the view, except this one and `peer`. The highest IDs come first, because they tend
+    /// to be new.
     pub(crate) fn outsiders(
         &self,
         cx: &Ctx,
@@ -43,7 +46,8 @@ impl Addresses {
         self.0.iter().rev().filter(move |(node, _)| is_outside(**node))
     }
 
-    /// Merges a peer's list. The peer's own address always replaces the known one, and another node's does if it is newer.
+    /// Merges a peer's list. The peer's own address always replaces the known one, and another node's does if
+    /// it is newer.
     pub(crate) fn learn(&mut self, cx: &mut Ctx, from: NodeId, theirs: &Self) {
         let mut is_news = false;
         for (node, (version, address)) in theirs.0.iter().filter(|(node, _)| **node != cx.config.node) {

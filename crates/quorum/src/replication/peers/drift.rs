@@ -1,13 +1,15 @@
-//! Notices that this node's clock is so far ahead that its peers reject its timestamps, or so far behind that its writes lose.
+//! Notices that this node's clock is so far ahead that its peers reject its timestamps, or so far behind that
+//! its writes lose.
 //!
-//! A hello carries its sender's wall clock. A hello that was delayed makes the sender seem behind, so a peer that seems
-//! behind is greeted again, and the round trip is subtracted from the difference. No delay makes a peer seem ahead.
+//! A hello carries its sender's wall clock. A hello that was delayed makes the sender seem behind, so a peer
+//! that seems behind is greeted again, and the round trip is subtracted from the difference. No delay makes a
+//! peer seem ahead.
 //!
-//! The node with the median clock is neither ahead nor behind, so drift never makes all nodes unhealthy. Of two clocks, the
-//! earlier one counts as right, because the other node accepts its timestamps.
+//! The node with the median clock is neither ahead nor behind, so drift never makes all nodes unhealthy. Of
+//! two clocks, the earlier one counts as right, because the other node accepts its timestamps.
 //!
-//! A timestamp from a fast clock would hide later writes, wherever it is stored. So the node issues none from the moment that its clock
-//! seems to be ahead, until the new handshakes have decided.
+//! A timestamp from a fast clock would hide later writes, wherever it is stored. So the node issues none from
+//! the moment that its clock seems to be ahead, until the new handshakes have decided.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -56,8 +58,9 @@ impl Peers {
         self.drift.lag
     }
 
-    /// Reserves timestamps up to the present, once the clock is known to be right. A timestamp of this node that exceeds its reservation
-    /// counts as one from a wrong clock, so the records of a lost reservation would be damaged on this replica.
+    /// Reserves timestamps up to the present, once the clock is known to be right. A timestamp of this node
+    /// that exceeds its reservation counts as one from a wrong clock, so the records of a lost reservation
+    /// would be damaged on this replica.
     pub(crate) fn renew_reservation(&mut self) {
         self.drift.needs_reservation = true;
     }
@@ -142,8 +145,8 @@ impl Peers {
     fn check_behind(&mut self, cx: &mut Ctx) {
         let peers = cx.peers();
         self.drift.hellos_ahead.retain(|peer, _| peers.contains(peer));
-        // The lag is extrapolated from the last handshakes. The others' clocks may have been set back or stopped too since
-        // then, so new handshakes must confirm it.
+        // The lag is extrapolated from the last handshakes. The others' clocks may have been set back or
+        // stopped too since then, so new handshakes must confirm it.
         let lag = cx.clock_lag();
         if lag.is_some() {
             for peer in peers {

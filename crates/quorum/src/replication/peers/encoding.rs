@@ -1,7 +1,7 @@
 //! Agrees on the encoding of typed values. Release 0.1.1 reads only bincode.
 //!
-//! Each hello reports the sender's [`Support`]. A node switches when it has found all members ready, or meets one that
-//! has switched. It stores that fact, so a restart or a silent member does not undo it.
+//! Each hello reports the sender's [`Support`]. A node switches when it has found all members ready, or meets
+//! one that has switched. It stores that fact, so a restart or a silent member does not undo it.
 
 use quorate_core::NodeId;
 
@@ -12,7 +12,8 @@ use crate::types::io::STATE_ENCODING;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Encoding {
-    /// Unset unless a `Store` drives the node. Other drivers have no typed values, so their nodes only report `Ready`.
+    /// Unset unless a `Store` drives the node. Other drivers have no typed values, so their nodes only report
+    /// `Ready`.
     pub(crate) is_allowed: Option<bool>,
     pub(crate) has_switched: bool,
 }

@@ -1,7 +1,7 @@
 //! Finds out whether all members read record format 2, which holds data types and values with a time to live.
 //!
-//! Release 0.1.3 would take such a record for a corrupt one. As with the [encoding](super::encoding) of typed values, a node
-//! stores that all members were ready, so a restart during a partition does not undo it.
+//! Release 0.1.3 would take such a record for a corrupt one. As with the [encoding](super::encoding) of typed
+//! values, a node stores that all members were ready, so a restart during a partition does not undo it.
 
 use quorate_core::NodeId;
 
@@ -21,7 +21,8 @@ impl Peers {
         // A later view may have members that this node does not know. Adopting it repeats the handshake.
         let counts = support != Support::Ready || epoch <= cx.view.epoch;
         self.links.entry(peer).or_default().features = counts.then_some(support);
-        // As for the encoding, only a `Store` writes metadata unasked. Another driver's node switches at the first use.
+        // As for the encoding, only a `Store` writes metadata unasked. Another driver's node switches at the
+        // first use.
         if self.encoding.is_allowed.is_some() {
             self.switch_features(cx);
         }
@@ -63,7 +64,8 @@ impl Peers {
 
 /// Whether a peer would take over keys without their records of format 2, because it cannot read those.
 ///
-/// A store that the roster lists gets no state transfer, and a removed one must still be able to hand its records over.
+/// A store that the roster lists gets no state transfer, and a removed one must still be able to hand its
+/// records over.
 pub(crate) fn is_new_store_of_older_release(cx: &Ctx, peer: NodeId, hello: &Hello) -> bool {
     hello.features == Support::Lacking && cx.roster.known(peer).is_none_or(|(_, store)| store != hello.store)
 }

@@ -1,5 +1,5 @@
-//! The members that this node caught up without. Their records may be the only copies, so one that returns keeps them,
-//! and gets no state transfer from this node until this node has merged them.
+//! The members that this node caught up without. Their records may be the only copies, so one that returns
+//! keeps them, and gets no state transfer from this node until this node has merged them.
 
 use quorate_core::NodeId;
 
@@ -15,7 +15,8 @@ impl Peers {
         }
     }
 
-    /// Names this node's cluster until it has caught up, instead of the one that it met when its storage was new.
+    /// Names this node's cluster until it has caught up, instead of the one that it met when its storage was
+    /// new.
     pub(crate) fn remember_cluster(&mut self, cx: &mut Ctx) {
         self.marks.cluster = self.origin.stores(cx, cx.config.node, &[]);
         self.write_marks(cx);
@@ -39,14 +40,16 @@ impl Peers {
         }
     }
 
-    /// Forgets a peer on an older release, which serves no incomplete records, once it has nothing left to erase.
+    /// Forgets a peer on an older release, which serves no incomplete records, once it has nothing left to
+    /// erase.
     pub(crate) fn clear_forsaken(&mut self, cx: &mut Ctx, peer: NodeId, hello: &Hello) {
         if hello.answers == Some(cx.boot) && hello.is_refilling && self.is_older(peer) {
             self.forget_forsaken(cx, |_, other| other == peer);
         }
     }
 
-    /// Whether a forsaken peer must wait for its state transfer. It is sent a hello, which tells it to keep its records.
+    /// Whether a forsaken peer must wait for its state transfer. It is sent a hello, which tells it to keep
+    /// its records.
     pub(crate) fn must_keep(&mut self, cx: &mut Ctx, peer: NodeId) -> bool {
         let must_keep =
             self.is_forsaken(peer) && !self.is_forsaken_by(peer) && self.state(peer) != State::Legacy;

@@ -1,6 +1,7 @@
 //! Keeps large messages from being repeated while a slow link still carries them.
 //!
-//! A ping follows each large message on its lane. Until the echo arrives, a repeat is replaced by another ping.
+//! A ping follows each large message on its lane. Until the echo arrives, a repeat is replaced by another
+//! ping.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};

@@ -1,7 +1,7 @@
 //! Rollback detection: notices storage that was replaced by an older copy of itself.
 //!
-//! Locally, that looks like a restart. A node therefore counts its durable batches and announces the count. A peer that
-//! later reports a count that the storage never reached proves a rollback.
+//! Locally, that looks like a restart. A node therefore counts its durable batches and announces the count. A
+//! peer that later reports a count that the storage never reached proves a rollback.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +27,8 @@ pub(crate) struct Marks {
     history: Vec<(BootId, u64)>,
     /// The latest mark that each peer has announced.
     peers: BTreeMap<NodeId, Mark>,
-    /// Until the node has caught up: the store hashes of the first cluster that it met, so that it joins no other.
+    /// Until the node has caught up: the store hashes of the first cluster that it met, so that it joins no
+    /// other.
     pub(super) cluster: Vec<u64>,
     /// Nodes that this one caught up without, until it has merged their records.
     pub(super) forsaken: Vec<NodeId>,
@@ -87,7 +88,8 @@ impl Marks {
         self.peers.get(&peer).copied()
     }
 
-    /// Whether this storage has been in the state that the mark names. A mark from before the remembered history passes.
+    /// Whether this storage has been in the state that the mark names. A mark from before the remembered
+    /// history passes.
     fn has_reached(&self, mark: Mark) -> bool {
         let is_forgotten = self.history.len() == HISTORY_MAX && mark.counter <= self.history[0].1;
         is_forgotten || self.history.iter().any(|(boot, last)| *boot == mark.boot && mark.counter <= *last)
@@ -163,8 +165,8 @@ impl Peers {
         if let Some(mark) = mark.filter(is_news) {
             let earlier = self.marks.peers.insert(from, mark);
             if earlier.is_some_and(|earlier| earlier.boot != mark.boot) {
-                // A copy of the peer's storage from its last shutdown keeps its actor ID, unless this mark reveals the copy. So the
-                // mark is stored before any dot of the new process incarnation.
+                // A copy of the peer's storage from its last shutdown keeps its actor ID, unless this mark
+                // reveals the copy. So the mark is stored before any dot of the new process incarnation.
                 self.write_marks(cx);
             } else {
                 self.marks.store_at.get_or_insert(cx.now + mark_delay(cx));
@@ -182,8 +184,8 @@ impl Peers {
         link.acknowledged = link.acknowledged.max(ping.mark.map_or(0, |mark| mark.counter));
     }
 
-    /// Checks a peer's record of this store, and returns the generation that was rolled back, if any. State transfer has
-    /// made up for marks of earlier generations.
+    /// Checks a peer's record of this store, and returns the generation that was rolled back, if any. State
+    /// transfer has made up for marks of earlier generations.
     pub(crate) fn detect_rollback(&mut self, cx: &mut Ctx, peer: NodeId, hello: &Hello) -> Option<u32> {
         self.announce_soon(cx);
         let mark =

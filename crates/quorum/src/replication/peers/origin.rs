@@ -1,8 +1,9 @@
-//! Ties a backup that is started with [`Start::Found`](crate::config::Start::Found) to the cluster that it came from.
+//! Ties a backup that is started with [`Start::Found`](crate::config::Start::Found) to the cluster that it
+//! came from.
 //!
-//! Such a node has a new roster. If it presented that like empty storage, any cluster would admit it and take its
-//! records. Its handshakes therefore list the stores of the old roster, which only that cluster shares, and their
-//! complements, which only nodes restored from that cluster share.
+//! Such a node has a new roster. If it presented that like empty storage, any cluster would admit it and take
+//! its records. Its handshakes therefore list the stores of the old roster, which only that cluster shares,
+//! and their complements, which only nodes restored from that cluster share.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +42,8 @@ impl Origin {
         cx.outbox.write_state(STATE_ORIGIN, &out);
     }
 
-    /// The store hashes for a handshake with `peer`. `adopted` are those of the first cluster that new storage met.
+    /// The store hashes for a handshake with `peer`. `adopted` are those of the first cluster that new
+    /// storage met.
     pub(super) fn stores(&self, cx: &Ctx, peer: NodeId, adopted: &[u64]) -> Vec<u64> {
         let adopted = if cx.has_cluster() { &[] } else { adopted };
         if self.0.is_empty() && !cx.has_cluster() {

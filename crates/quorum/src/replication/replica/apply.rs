@@ -1,7 +1,7 @@
 //! Computes the answer and the new record for each kind of job. These are the replica's protocol rules.
 //!
-//! A write is a merge, never an overwrite: the result does not depend on the order of the writes, or on repeats. Coordinators, read
-//! repair, hints and anti-entropy can therefore all send records at any time.
+//! A write is a merge, never an overwrite: the result does not depend on the order of the writes, or on
+//! repeats. Coordinators, read repair, hints and anti-entropy can therefore all send records at any time.
 
 use bytes::Bytes;
 use quorate_causality::{DottedSet, Error as ClockError, VersionVector};
@@ -47,8 +47,8 @@ type Applied = Result<(Answer, Option<Change>), Refusal>;
 impl Replica {
     /// Computes a job's result. The caller stores the change.
     ///
-    /// Each step needs more of the record than the one before it. A removal or a repair must work on a damaged record, and a read must
-    /// not pay for decoding.
+    /// Each step needs more of the record than the one before it. A removal or a repair must work on a
+    /// damaged record, and a read must not pay for decoding.
     pub(super) fn apply(
         &mut self,
         cx: &mut Ctx,
@@ -164,8 +164,8 @@ impl Replica {
         }
     }
 
-    /// Whether a last-writer-wins record outranks any that this replica can have admitted for the key. It goes by the
-    /// sender's clock too, in case this node's was set back.
+    /// Whether a last-writer-wins record outranks any that this replica can have admitted for the key. It
+    /// goes by the sender's clock too, in case this node's was set back.
     fn is_later_than_stored(&self, cx: &Ctx, from: NodeId, key: &Key, record: &[u8]) -> bool {
         let held = self.arrivals.held(key, cx.now);
         let times = Record::stamp(record).zip(cx.clock.time(cx.now).max(cx.peer_wall(from)));
@@ -186,8 +186,8 @@ impl Replica {
         Ok((Answer::Done, Some(Change::encoded(record, bytes.clone()))))
     }
 
-    /// The acceptor's state. A missing record may have been purged, so it promises no ballot up to the floor and has no
-    /// history before it.
+    /// The acceptor's state. A missing record may have been purged, so it promises no ballot up to the floor
+    /// and has no history before it.
     fn acceptor(&self, record: Option<&Record>) -> Result<Acceptor, Refusal> {
         match record {
             Some(Record::Consensus(acceptor)) => Ok(acceptor.clone()),
@@ -280,8 +280,8 @@ impl Replica {
         let mut context = context.clone();
         let mut declined = Vec::new();
         if let (Some(merge), Some(_)) = (merge, &sibling.value) {
-            // Merging the unseen siblings into the write loses nothing, and leaves at most one sibling per concurrently
-            // writing replica.
+            // Merging the unseen siblings into the write loses nothing, and leaves at most one sibling per
+            // concurrently writing replica.
             let visible = visible_siblings(&set);
             let unseen = set.iter().filter(|(dot, _)| !context.contains(*dot)).map(|(_, other)| other);
             let unseen = unseen.filter(|other| visible.iter().any(|shown| std::ptr::eq(*shown, *other)));
@@ -367,13 +367,14 @@ fn admit_record(
 fn join(record: Option<&Record>, incoming: Incoming) -> Applied {
     let Incoming { record: other, bytes, source } = incoming;
     let mut merged = record.cloned().unwrap_or_else(|| Record::empty(other.manner()));
-    // The other replica may leave with the only copy of a chosen value, so a higher promise must not keep it out.
+    // The other replica may leave with the only copy of a chosen value, so a higher promise must not keep it
+    // out.
     let takeover = match source {
         Source::Coordinator => Takeover::Late,
         Source::Replica => Takeover::Whole,
     };
-    // The merge keeps the removals of a copy that has missed two compactions. It drops the other updates, so it must not
-    // count toward their level.
+    // The merge keeps the removals of a copy that has missed two compactions. It drops the other updates, so
+    // it must not count toward their level.
     let answer = match (&merged, &other, source) {
         (Record::Crdt(ours), Record::Crdt(theirs), Source::Coordinator) if ours.has_compacted(theirs) => {
             Answer::Refused(Refusal::Changed)

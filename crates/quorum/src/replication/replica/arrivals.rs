@@ -7,8 +7,8 @@ use quorate_core::{StoreId, Time};
 use quorate_storage::Key;
 use quorate_storage::internal::keys::KeyHasher;
 
-/// Arrival times of last-writer-wins values, which give a lower bound on their age. Keys share slots, and a slot holds
-/// its latest arrival.
+/// Arrival times of last-writer-wins values, which give a lower bound on their age. Keys share slots, and a
+/// slot holds its latest arrival.
 #[derive(Clone, Debug)]
 pub(super) struct Arrivals {
     slots: Vec<Time>,

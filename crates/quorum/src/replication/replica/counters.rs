@@ -10,7 +10,8 @@ use crate::types::record::Record;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Counters {
-    /// The highest ballot or tag counter of a purged register. A register without a record continues above it.
+    /// The highest ballot or tag counter of a purged register. A register without a record continues above
+    /// it.
     pub(super) floor: u64,
     /// Changes whenever this store may have lost dots that live on elsewhere.
     incarnation: u32,
@@ -49,7 +50,8 @@ impl Counters {
 
     /// Chooses an actor ID that this store has not used. The caller stores it.
     ///
-    /// The incarnation is a hash of the process incarnation, because an old copy of the storage does not know which ones were used.
+    /// The incarnation is a hash of the process incarnation, because an old copy of the storage does not know
+    /// which ones were used.
     pub(crate) fn next_incarnation(&mut self, boot: BootId) {
         let earlier = self.incarnation;
         let hash = xxh3_64_with_seed(&earlier.to_le_bytes(), boot.get()) as u32;

@@ -1,7 +1,8 @@
 //! Tells when a stopping replica has applied the writes that depend on it alone.
 //!
-//! A coordinator sends an update of a set, map or counter to only one replica. If that replica stops before it answers, the outcome is
-//! unknown. A draining replica therefore issues no tickets, and stays until the ones that it has issued have been used.
+//! A coordinator sends an update of a set, map or counter to only one replica. If that replica stops before
+//! it answers, the outcome is unknown. A draining replica therefore issues no tickets, and stays until the
+//! ones that it has issued have been used.
 
 use quorate_core::Time;
 
@@ -37,7 +38,8 @@ impl Drain {
 
     /// Begins or continues the drain, and returns whether it has ended.
     ///
-    /// The replica does not learn of a ticket that its coordinator will not use, so it waits for as long as a use can take.
+    /// The replica does not learn of a ticket that its coordinator will not use, so it waits for as long as a
+    /// use can take.
     #[cfg(feature = "driver")]
     pub(crate) fn poll(&mut self, cx: &Ctx) -> bool {
         self.has_begun = true;

@@ -6,8 +6,8 @@ use crate::types::error::Refusal;
 use crate::types::keyspace::Manner;
 use crate::types::record::{Record, Stored, Traits};
 
-/// An encoded record in memory, with the changes up to some batch. It is decoded on demand, because most requests need
-/// only its bytes or digest.
+/// An encoded record in memory, with the changes up to some batch. It is decoded on demand, because most
+/// requests need only its bytes or digest.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Held {
     pub(super) bytes: Option<Bytes>,

@@ -9,8 +9,8 @@ use crate::types::version::Ordinal;
 
 /// A position in one process incarnation's list of recent requests.
 ///
-/// An update carries a ticket that was issued before it was first sent. While the list still reaches back to the ticket, an
-/// update that is not in the list is new.
+/// An update carries a ticket that was issued before it was first sent. While the list still reaches back to
+/// the ticket, an update that is not in the list is new.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Ticket {
     pub(super) boot: BootId,
@@ -20,7 +20,8 @@ pub(crate) struct Ticket {
 impl Ticket {
     pub(crate) const BYTES: usize = 16;
 
-    /// The released `Answer` has no room for a ticket, so it travels as a tag. Only a keyspace with a data type has tickets.
+    /// The released `Answer` has no room for a ticket, so it travels as a tag. Only a keyspace with a data
+    /// type has tickets.
     pub(crate) fn to_answer(self) -> Answer {
         let store = StoreId::new(MARK << 64 | u128::from(self.boot.get()));
         Answer::Tag(Ordinal { counter: self.position, store })

@@ -1,7 +1,7 @@
 //! Coordinates key listings.
 //!
-//! Each member is asked for its next keys. The union of the answers is complete up to the lowest position that any of
-//! them reached. It may include deleted keys, so the caller reads each one.
+//! Each member is asked for its next keys. The union of the answers is complete up to the lowest position
+//! that any of them reached. It may include deleted keys, so the caller reads each one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

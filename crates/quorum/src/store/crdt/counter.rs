@@ -11,8 +11,8 @@ use crate::types::level::Level;
 
 /// A handle to a keyspace of signed counters. Cloning is cheap.
 ///
-/// Any replica can apply an increment, so concurrent increments do not wait for each other. A counter cannot enforce a
-/// limit, such as a stock that must not fall below zero; use compare-and-set for that.
+/// Any replica can apply an increment, so concurrent increments do not wait for each other. A counter cannot
+/// enforce a limit, such as a stock that must not fall below zero; use compare-and-set for that.
 ///
 /// ```
 #[doc = include_str!("../doctest_setup.txt")]
@@ -43,8 +43,9 @@ impl Counter {
     ///
     /// # Errors
     ///
-    /// If [`StoreError::outcome`] is `NotDone`, the increment does not count, and a retry is safe. If it is `Unknown`, the
-    /// increment counts once or not at all, and no read can tell which. A retry may then count it twice.
+    /// If [`StoreError::outcome`] is `NotDone`, the increment does not count, and a retry is safe. If it is
+    /// `Unknown`, the increment counts once or not at all, and no read can tell which. A retry may then count
+    /// it twice.
     #[doc(alias("add", "decrement"))]
     pub async fn increment(&self, key: impl Into<Bytes>, amount: i64) -> Result<(), StoreError> {
         self.0.update(key.into(), Update::increment(amount)).await

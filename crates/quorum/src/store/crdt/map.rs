@@ -12,8 +12,9 @@ use crate::types::level::Level;
 
 /// A handle to a keyspace of observed-remove maps. Cloning is cheap.
 ///
-/// Writes to different fields of one key do not conflict. A write wins over a concurrent removal of its field. Concurrent
-/// writes to one field leave [one value each](Fields::get_all), of which [`Fields::get`] returns the latest.
+/// Writes to different fields of one key do not conflict. A write wins over a concurrent removal of its
+/// field. Concurrent writes to one field leave [one value each](Fields::get_all), of which [`Fields::get`]
+/// returns the latest.
 ///
 /// ```
 #[doc = include_str!("../doctest_setup.txt")]
@@ -31,9 +32,9 @@ use crate::types::level::Level;
 ///
 /// # Errors
 ///
-/// If [`StoreError::outcome`] is `Unknown`, the update may have taken effect or may do so later. Repeating it loses nothing,
-/// but the first attempt can still arrive when its node returns. It then [brings back](crate::manual::data_types#a-late-update) an entry
-/// that was removed meanwhile.
+/// If [`StoreError::outcome`] is `Unknown`, the update may have taken effect or may do so later. Repeating it
+/// loses nothing, but the first attempt can still arrive when its node returns. It then
+/// [brings back](crate::manual::data_types#a-late-update) an entry that was removed meanwhile.
 ///
 /// # Cancel safety
 ///
@@ -57,7 +58,8 @@ impl Map {
     /// # Errors
     ///
     /// As for a read and an update. The timeout applies to both together.
-    /// [`Refusal::TooLarge`](crate::error::Refusal::TooLarge) if the map would exceed `Config::record_bytes_max`.
+    /// [`Refusal::TooLarge`](crate::error::Refusal::TooLarge) if the map would exceed
+    /// `Config::record_bytes_max`.
     #[doc(alias = "put")]
     pub async fn insert(
         &self,
@@ -84,7 +86,8 @@ impl Map {
         self.0.remaining(started).update(key, Update::remove_fields(&observed)).await
     }
 
-    /// Removes the values that a read of this key has returned. A field that was written again since then stays.
+    /// Removes the values that a read of this key has returned. A field that was written again since then
+    /// stays.
     ///
     /// # Errors
     ///

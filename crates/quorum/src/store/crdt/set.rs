@@ -12,7 +12,8 @@ use crate::types::level::Level;
 
 /// A handle to a keyspace of observed-remove sets. Cloning is cheap.
 ///
-/// A removal affects only the additions that its caller has read, so a concurrent addition of the same member wins.
+/// A removal affects only the additions that its caller has read, so a concurrent addition of the same member
+/// wins.
 ///
 /// ```
 #[doc = include_str!("../doctest_setup.txt")]
@@ -28,9 +29,9 @@ use crate::types::level::Level;
 ///
 /// # Errors
 ///
-/// If [`StoreError::outcome`] is `Unknown`, the update may have taken effect or may do so later. Repeating it loses nothing,
-/// but the first attempt can still arrive when its node returns. It then [brings back](crate::manual::data_types#a-late-update) an entry
-/// that was removed meanwhile.
+/// If [`StoreError::outcome`] is `Unknown`, the update may have taken effect or may do so later. Repeating it
+/// loses nothing, but the first attempt can still arrive when its node returns. It then
+/// [brings back](crate::manual::data_types#a-late-update) an entry that was removed meanwhile.
 ///
 /// # Cancel safety
 ///
@@ -53,7 +54,8 @@ impl Set {
     ///
     /// # Errors
     ///
-    /// [`Refusal::TooLarge`](crate::error::Refusal::TooLarge) if the set would exceed `Config::record_bytes_max`.
+    /// [`Refusal::TooLarge`](crate::error::Refusal::TooLarge) if the set would exceed
+    /// `Config::record_bytes_max`.
     #[doc(alias = "insert")]
     pub async fn add(&self, key: impl Into<Bytes>, member: impl Into<Bytes>) -> Result<(), StoreError> {
         self.0.update(key.into(), Update::add(member)).await
@@ -72,7 +74,8 @@ impl Set {
         self.0.remaining(started).update(key, Update::remove_members(&observed)).await
     }
 
-    /// Removes the members that a read of this key has returned. A member that was added again since then stays.
+    /// Removes the members that a read of this key has returned. A member that was added again since then
+    /// stays.
     ///
     /// # Errors
     ///

@@ -1,7 +1,7 @@
 //! What a process with empty storage tells the others while they wait to form a cluster.
 //!
-//! The question is one byte, which a running store rejects. The answer repeats it as its version, followed by little-endian
-//! fields and the address. Later versions may append fields.
+//! The question is one byte, which a running store rejects. The answer repeats it as its version, followed by
+//! little-endian fields and the address. Later versions may append fields.
 
 #[cfg(test)]
 mod frozen;

@@ -31,16 +31,19 @@ impl Store {
     }
 }
 
-/// A handle to linearizable registers with compare-and-set (CASPaxos). For a replicated log, use `quorate-raft`.
+/// A handle to linearizable registers with compare-and-set (CASPaxos). For a replicated log, use
+/// `quorate-raft`.
 ///
 /// Cloning is cheap.
 ///
-/// A change takes one round trip if this node made the previous one, and otherwise two or three. Contending nodes take
-/// turns, with a backoff that grows with their number. A register records the latest change of eight proposers; if more
-/// contend, some changes fail with [`Error::Indeterminate`](crate::error::Error::Indeterminate).
+/// A change takes one round trip if this node made the previous one, and otherwise two or three. Contending
+/// nodes take turns, with a backoff that grows with their number. A register records the latest change of
+/// eight proposers; if more contend, some changes fail with
+/// [`Error::Indeterminate`](crate::error::Error::Indeterminate).
 ///
-/// One key takes at most about one change in each round trip. The [manual](crate::manual::consistency#contention-on-a-consensus-key) gives
-/// the load at which calls begin to time out.
+/// One key takes at most about one change in each round trip. The
+/// [manual](crate::manual::consistency#contention-on-a-consensus-key) gives the load at which calls begin to
+/// time out.
 ///
 /// ```
 #[doc = include_str!("../doctest_setup.txt")]

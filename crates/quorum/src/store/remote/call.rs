@@ -22,7 +22,8 @@ pub(crate) struct Failed {
 impl Connection {
     /// Returns what `extract` finds in the response.
     ///
-    /// A read is repeated on another node after any failure that may pass. A write is repeated only if it has had no effect.
+    /// A read is repeated on another node after any failure that may pass. A write is repeated only if it has
+    /// had no effect.
     pub(crate) async fn call<T>(
         &self,
         request: &Request,

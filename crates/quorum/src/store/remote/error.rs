@@ -4,7 +4,8 @@ use quorate_core::{NodeId, Outcome};
 use quorate_storage::error::WireError;
 use quorate_transport::{Access, CallError};
 
-/// A failure that only a [`Client`](crate::client::Client) has. [`outcome`](Self::outcome) tells whether the operation may have taken effect.
+/// A failure that only a [`Client`](crate::client::Client) has. [`outcome`](Self::outcome) tells whether the
+/// operation may have taken effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
@@ -22,7 +23,8 @@ pub enum ClientError {
         /// The access level that the operation needs.
         needed: Access,
     },
-    /// The node has rejected the operation, for example because it lacks the keyspace or a member runs an older release.
+    /// The node has rejected the operation, for example because it lacks the keyspace or a member runs an
+    /// older release.
     #[error("node {node}: {reason}")]
     #[non_exhaustive]
     Rejected {

@@ -71,14 +71,15 @@ impl Nodes {
         Self { transport, protocol, seeds, state: Mutex::default(), probe_ended: Notify::new() }
     }
 
-    /// Waits for a node that answers, and briefly for a healthy one. Returns `None` if all nodes that answer are among those that
-    /// have `declined` the call.
+    /// Waits for a node that answers, and briefly for a healthy one. Returns `None` if all nodes that answer
+    /// are among those that have `declined` the call.
     pub(super) async fn choose(
         self: &Arc<Self>,
         declined: &[NodeId],
         deadline: Instant,
     ) -> Result<Option<Chosen<'_>>, ClientError> {
-        // The start of the search whose probes are worth waiting for. Later searches must not prolong the wait.
+        // The start of the search whose probes are worth waiting for. Later searches must not prolong the
+        // wait.
         let mut awaited_search = None;
         loop {
             let probe_ended = self.probe_ended.notified();
@@ -200,7 +201,8 @@ impl Nodes {
         let entry = state.known.entry(node).or_default();
         entry.answered = Some(Instant::now());
         entry.is_healthy = is_healthy;
-        // A node that was removed, or has yet to join, may list other members. Its list serves only to find a healthy node.
+        // A node that was removed, or has yet to join, may list other members. Its list serves only to find a
+        // healthy node.
         if (!is_healthy && !state.addresses.is_empty()) || state.addresses == addresses {
             return Ok(Vec::new());
         }
@@ -215,7 +217,8 @@ impl Nodes {
 }
 
 impl State {
-    /// How long after the start of a search a call waits for the probes in flight, which may find a better node.
+    /// How long after the start of a search a call waits for the probes in flight, which may find a better
+    /// node.
     fn patience(&self, declined: &[NodeId], now: Instant) -> Duration {
         let candidates = self.known.iter().filter(|(id, node)| node.is_usable(now) && !declined.contains(id));
         match candidates.map(|(_, node)| node.is_healthy).max() {
@@ -276,7 +279,8 @@ impl From<AddressError> for Failure {
 const NO_STORE: &str =
     "it serves no clients; it has not started its leaderless store, or runs release 0.1.3 or older";
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a client sends to a node after the node has answered its probe. A draining node relies on it, so it must not grow.
+/// How long a client sends to a node after the node has answered its probe. A draining node relies on it, so
+/// it must not grow.
 pub(crate) const PROBE_LIFE: Duration = Duration::from_secs(2);
 /// The interval of probes while no node answers.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(200);

@@ -1,6 +1,7 @@
 //! The calls between a client and a node.
 //!
-//! A request or response is a version byte, a kind byte and little-endian fields. The timeout is the deadline of the call.
+//! A request or response is a version byte, a kind byte and little-endian fields. The timeout is the deadline
+//! of the call.
 
 mod fault;
 mod operation;

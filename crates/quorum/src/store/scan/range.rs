@@ -94,7 +94,8 @@ impl From<RangeFull> for KeyRange {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct RangePage<V> {
-    /// Keys and values. A page can be short or empty before the end, if it covers deleted keys or large values.
+    /// Keys and values. A page can be short or empty before the end, if it covers deleted keys or large
+    /// values.
     pub entries: Vec<(Bytes, V)>,
     /// The range for the next page, or `None` at the end.
     pub rest: Option<KeyRange>,

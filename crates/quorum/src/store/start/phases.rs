@@ -48,8 +48,10 @@ impl Builder {
     /// 1. The settings are checked first, because the search for the cluster can take long.
     /// 2. The storage comes before the view. A stored view lets the node restart while its seeds are down.
     /// 3. The sizes depend on the replication factor of that view.
-    /// 4. The node is built before its protocols are registered, so a node that refuses its storage receives no message.
-    /// 5. The task is spawned last. No error can follow that, so a failed or cancelled start leaves nothing running.
+    /// 4. The node is built before its protocols are registered, so a node that refuses its storage receives
+    ///    no message.
+    /// 5. The task is spawned last. No error can follow that, so a failed or cancelled start leaves nothing
+    ///    running.
     pub(super) async fn recover_and_start(mut self) -> Result<Store, StartError> {
         driver::check_node(&*self.transport, self.config.node)?;
         self.seeds.prepare(&mut self.config)?;
@@ -65,7 +67,8 @@ impl Builder {
         Ok(store)
     }
 
-    /// Puts the view with which the node starts into the configuration, and whether new storage bootstraps or joins.
+    /// Puts the view with which the node starts into the configuration, and whether new storage bootstraps or
+    /// joins.
     async fn find_view(&mut self, metadata: &Recovered) -> Result<Found, StartError> {
         let member = self.config.own_member();
         let replicas = self.config.view.replicas;
@@ -82,7 +85,8 @@ impl Builder {
         Ok(Found { addresses: cluster.addresses, replicas, join })
     }
 
-    /// Checks that the largest record fits in a message, also at the replication factor to which the autopilot will change.
+    /// Checks that the largest record fits in a message, also at the replication factor to which the
+    /// autopilot will change.
     fn check_sizes(&self, found: &Found) -> Result<(), ConfigError> {
         let current = self.config.view.replicas;
         let replicas = if self.has_autopilot { current.max(found.replicas) } else { current };

@@ -79,7 +79,8 @@ impl Reader {
         Ok(Recovery { metadata, storage })
     }
 
-    /// Marks the application's hint log as this cluster's, unless it has hints that must not be replayed here.
+    /// Marks the application's hint log as this cluster's, unless it has hints that must not be replayed
+    /// here.
     fn claim_hint_log(&mut self, metadata: &Recovered, cluster: &ClusterName) -> Result<(), StartError> {
         let Some(log) = &mut self.hints else { return Ok(()) };
         let is_restored = matches!(restored::source(&metadata.states), Ok(Some(_)));

@@ -48,7 +48,8 @@ pub(super) struct Writer {
 }
 
 impl Handle {
-    /// Finds out, within the handle's timeout, which encoding the members read. For a client, that takes a round trip.
+    /// Finds out, within the handle's timeout, which encoding the members read. For a client, that takes a
+    /// round trip.
     pub(super) async fn writer(&self, schema: Schema) -> Result<Writer, StoreError> {
         let started = Instant::now();
         let allows_bincode = !schema.is_exact();

@@ -13,7 +13,8 @@ use serde::de::DeserializeOwned;
 use super::encoding::{CODEC, decode};
 use crate::types::keyspace::{Keyspace, unmerged};
 
-/// A value that can absorb a concurrent one, like a state-based CRDT. Pass the type to [`Keyspace::merged_as`].
+/// A value that can absorb a concurrent one, like a state-based CRDT. Pass the type to
+/// [`Keyspace::merged_as`].
 ///
 /// ```
 /// use std::collections::BTreeSet;
@@ -32,11 +33,13 @@ use crate::types::keyspace::{Keyspace, unmerged};
 /// ```
 #[doc(alias("CRDT", "typed merge"))]
 pub trait Merge: Serialize + DeserializeOwned {
-    /// The fields that a merge may drop. By default it drops none: a node whose type lacks a stored field keeps that value as a
-    /// sibling, merges the others, and emits [`Event::Unmerged`](crate::status::Event::Unmerged).
+    /// The fields that a merge may drop. By default it drops none: a node whose type lacks a stored field
+    /// keeps that value as a sibling, merges the others, and emits
+    /// [`Event::Unmerged`](crate::status::Event::Unmerged).
     const SCHEMA: Schema = Schema::exact();
 
-    /// Combines two concurrent values. It must be commutative, associative and idempotent, or replicas may not converge.
+    /// Combines two concurrent values. It must be commutative, associative and idempotent, or replicas may
+    /// not converge.
     fn merge(&mut self, other: Self);
 }
 
@@ -58,7 +61,8 @@ impl Keyspace {
     }
 }
 
-/// The addresses of the functions that `merged_as` has handed out. `Keyspace` is a released type that cannot gain a field for this.
+/// The addresses of the functions that `merged_as` has handed out. `Keyspace` is a released type that cannot
+/// gain a field for this.
 static TYPED_MERGES: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 
 fn merge<T: Merge>(first: &[u8], second: &[u8]) -> Bytes {

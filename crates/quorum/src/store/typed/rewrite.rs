@@ -56,8 +56,8 @@ macro_rules! rewrite {
                 Ok(count)
             }
 
-            /// Rewrites the keyspace's bincode values in the self-describing encoding, and returns the number of keys
-            /// that it rewrote. `T` must be the type that wrote them.
+            /// Rewrites the keyspace's bincode values in the self-describing encoding, and returns the number
+            /// of keys that it rewrote. `T` must be the type that wrote them.
             ///
             $(#[$doc])*
             ///
@@ -68,8 +68,8 @@ macro_rules! rewrite {
             /// # Errors
             ///
             /// [`Error::Invalid`] if this keyspace is not yet written in the self-describing encoding.
-            /// [`StoreError::Codec`] names the first key that cannot be converted, after the other keys are done.
-            /// Otherwise as for a scan or a write. The timeout applies to each of them.
+            /// [`StoreError::Codec`] names the first key that cannot be converted, after the other keys are
+            /// done. Otherwise as for a scan or a write. The timeout applies to each of them.
             pub async fn $rewrite(&self) -> Result<u64, StoreError> {
                 let writer = self.handle.0.writer(self.schema).await?;
                 if !writer.encoding.is_self_describing {
@@ -102,21 +102,24 @@ rewrite!(
 );
 rewrite!(
     Register,
-    /// Stop all writes to the keyspace first. This mode has no conditional write, so a rewrite could undo one.
+    /// Stop all writes to the keyspace first. This mode has no conditional write, so a rewrite could undo
+    /// one.
     rewrite_bincode_while_idle
 );
 rewrite!(
     LastWriter,
-    /// Stop all writes to the keyspace first, and read at `Level::ALL`. This mode has no conditional write, so a rewrite
-    /// could undo a write that it did not see.
+    /// Stop all writes to the keyspace first, and read at `Level::ALL`. This mode has no conditional write,
+    /// so a rewrite could undo a write that it did not see.
     rewrite_bincode_while_idle
 );
 rewrite!(
     Causal,
-    /// Stop all writes to the keyspace first, and read at `Level::ALL`. A rewrite undoes no write, but a value that is
-    /// concurrently replaced or deleted would return as a sibling. Siblings are kept; a failure can duplicate them.
+    /// Stop all writes to the keyspace first, and read at `Level::ALL`. A rewrite undoes no write, but a
+    /// value that is concurrently replaced or deleted would return as a sibling. Siblings are kept; a failure
+    /// can duplicate them.
     ///
-    /// With a merge function, every key is rewritten, because the merged value hides the encodings of its siblings.
+    /// With a merge function, every key is rewritten, because the merged value hides the encodings of its
+    /// siblings.
     rewrite_bincode_while_idle
 );
 

@@ -10,8 +10,8 @@ use quorate_storage::internal::config::{Broken, first_broken};
 
 /// How identical processes find each other and form one cluster, for [`Builder::seed`](crate::Builder::seed).
 ///
-/// The settings and the rules are those of `quorate-raft`'s seed. [Operations](crate::manual::operations#start-a-cluster)
-/// has a whole program.
+/// The settings and the rules are those of `quorate-raft`'s seed.
+/// [Operations](crate::manual::operations#start-a-cluster) has a whole program.
 ///
 /// ```
 /// use quorate_quorum::{Checkable, Seed};
@@ -30,29 +30,31 @@ use quorate_storage::internal::config::{Broken, first_broken};
 #[doc(alias("bootstrap_expect", "retry_join", "DNS", "discovery"))]
 #[non_exhaustive]
 pub struct Seed {
-    /// One to 32 names or addresses that together list **all** processes, including this one and those that are down.
+    /// One to 32 names or addresses that together list **all** processes, including this one and those that
+    /// are down.
     pub addresses: Vec<String>,
     /// How many processes a new cluster needs: 1 to 31. All that are listed become members. Default 3.
     pub size: usize,
-    /// Whether this node may take part in forming a new cluster, or a restored one. Turn it off once the cluster exists,
-    /// and no mistake in DNS can form another. On by default.
+    /// Whether this node may take part in forming a new cluster, or a restored one. Turn it off once the
+    /// cluster exists, and no mistake in DNS can form another. On by default.
     pub may_bootstrap: bool,
-    /// How long a name's answer may be out of date: its TTL plus any caches. An empty node waits this long before it
-    /// believes that an address is gone. At most a day. Default 30 s.
+    /// How long a name's answer may be out of date: its TTL plus any caches. An empty node waits this long
+    /// before it believes that an address is gone. At most a day. Default 30 s.
     #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub stale_max: Duration,
-    /// The time between the searches of an empty node: 1 ms to an hour. Those of a running node slow down to 30 times this.
-    /// Default 1 s.
+    /// The time between the searches of an empty node: 1 ms to an hour. Those of a running node slow down to
+    /// 30 times this. Default 1 s.
     #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub interval: Duration,
-    /// How long the start of an empty node waits to find or form a cluster: five intervals to a day. Default 10 minutes.
+    /// How long the start of an empty node waits to find or form a cluster: five intervals to a day. Default
+    /// 10 minutes.
     #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub timeout: Duration,
 }
 
 impl Seed {
-    /// Uses a name that resolves to all processes, such as `users.example.org:7000`, or several names or addresses that are
-    /// separated by commas or white space. A new cluster waits for `size` processes.
+    /// Uses a name that resolves to all processes, such as `users.example.org:7000`, or several names or
+    /// addresses that are separated by commas or white space. A new cluster waits for `size` processes.
     pub fn new(seed: impl AsRef<str>, size: usize) -> Self {
         let addresses = split_addresses(seed.as_ref()).map(str::to_owned).collect();
         Self { addresses, size, ..Self::default() }

@@ -125,7 +125,8 @@ enum KeyspaceName {
     Counter,
 }
 
-/// Writes the consistency mode or data type. It fails for a keyspace with a merge function, which would be lost.
+/// Writes the consistency mode or data type. It fails for a keyspace with a merge function, which would be
+/// lost.
 impl Serialize for Keyspace {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let name = match self.kind() {

@@ -1,4 +1,5 @@
-//! The stored and sent bytes of a state and of an update. Numbers are little-endian, and lists start with a 4-byte count.
+//! The stored and sent bytes of a state and of an update. Numbers are little-endian, and lists start with a
+//! 4-byte count.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_causality::{Dot, VersionVector};

@@ -13,7 +13,8 @@ use super::state::{Compacted, Entry, generation_of};
 
 /// The members of a set, as one read has observed them. They are in byte order.
 ///
-/// It remembers which additions it has seen, so removing it from the set leaves all later and concurrent additions.
+/// It remembers which additions it has seen, so removing it from the set leaves all later and concurrent
+/// additions.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Members(pub(super) Fields);
 
@@ -76,7 +77,8 @@ impl fmt::Debug for Members {
 pub struct Fields(BTreeMap<Bytes, BTreeMap<Dot, Bytes>>);
 
 impl Fields {
-    /// The value of a field. Among concurrent values, it is the one that was written last, by the replicas' clocks.
+    /// The value of a field. Among concurrent values, it is the one that was written last, by the replicas'
+    /// clocks.
     pub fn get(&self, field: impl AsRef<[u8]>) -> Option<&Bytes> {
         latest(self.0.get(field.as_ref())?)
     }

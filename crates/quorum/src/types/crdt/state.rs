@@ -1,17 +1,18 @@
 //! The replicated state of one key.
 //!
-//! The entries form an optimized observed-remove set (Bieniusa and others 2012, "An optimized conflict-free replicated
-//! set"): each has a dot, and a dot that the clock covers and no entry has was removed. A counter keeps one sum for each
-//! writer of the same clock.
+//! The entries form an optimized observed-remove set (Bieniusa and others 2012, "An optimized conflict-free
+//! replicated set"): each has a dot, and a dot that the clock covers and no entry has was removed. A counter
+//! keeps one sum for each writer of the same clock.
 //!
-//! A clock would grow with each actor that ever wrote the key, so writers belong to *generations*. A replica writes only in
-//! its record's generation. Once all replicas have left a generation, their records together hold all of its updates, and
-//! one number, the floor, can stand for its writers. A stale copy cannot bring them back, however old it is.
+//! A clock would grow with each actor that ever wrote the key, so writers belong to *generations*. A replica
+//! writes only in its record's generation. Once all replicas have left a generation, their records together
+//! hold all of its updates, and one number, the floor, can stand for its writers. A stale copy cannot bring
+//! them back, however old it is.
 //!
-//! An update below the floor is lost. So the floor stays one generation behind, and a copy that has missed one compaction can
-//! still be written and merged. Such a copy may come from a backup, or from a node that was removed while it was away.
-//! A replica does not acknowledge the write of a copy that has missed two, and the replicas of a restored cluster merge each
-//! other's records before they apply an update.
+//! An update below the floor is lost. So the floor stays one generation behind, and a copy that has missed
+//! one compaction can still be written and merged. Such a copy may come from a backup, or from a node that
+//! was removed while it was away. A replica does not acknowledge the write of a copy that has missed two, and
+//! the replicas of a restored cluster merge each other's records before they apply an update.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +29,8 @@ pub(crate) struct State {
     /// The generation of new updates. It is never below the floor.
     pub(super) generation: u32,
     pub(super) compacted: Compacted,
-    /// The number of updates of each writer from the floor on. For a map, it is the time of the writer's last update in microseconds.
+    /// The number of updates of each writer from the floor on. For a map, it is the time of the writer's last
+    /// update in microseconds.
     pub(super) clock: VersionVector,
     /// The sum of each of those writers' increments, unless it is zero.
     pub(super) sums: BTreeMap<StoreId, i128>,
@@ -39,7 +41,8 @@ pub(crate) struct State {
     pub(super) updated: u32,
 }
 
-/// What remains of the generations below the floor. The greater value wins a merge, by the order of the fields.
+/// What remains of the generations below the floor. The greater value wins a merge, by the order of the
+/// fields.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(super) struct Compacted {
     pub(super) floor: u32,
@@ -56,8 +59,8 @@ pub(super) struct Entry {
 }
 
 impl State {
-    /// Applies an update on the replica `actor`. `random` names the writer, if this actor has none in this generation.
-    /// `wall` is zero if the time is unknown.
+    /// Applies an update on the replica `actor`. `random` names the writer, if this actor has none in this
+    /// generation. `wall` is zero if the time is unknown.
     pub(crate) fn apply(
         &mut self,
         update: &Update,
@@ -76,8 +79,8 @@ impl State {
         if update.added.is_some() || update.increment != 0 {
             let writer = self.writer_of(actor, random);
             if update.data_type == DataType::Map {
-                // The dot carries the time of the write, by which readers choose among concurrent values. The skipped dots never
-                // exist, because only this replica assigns the writer's dots.
+                // The dot carries the time of the write, by which readers choose among concurrent values. The
+                // skipped dots never exist, because only this replica assigns the writer's dots.
                 self.clock.raise(writer, wall.as_nanos() / 1000).map_err(|_| Refusal::TooLarge)?;
             }
             let dot = self.clock.increment(writer).map_err(|_| Refusal::TooLarge)?;
@@ -88,7 +91,8 @@ impl State {
                 "a replica writes only in its record's generation"
             );
             if let Some(added) = &update.added {
-                // Equal members need only their newest dot. A map keeps the values that the writer has not seen.
+                // Equal members need only their newest dot. A map keeps the values that the writer has not
+                // seen.
                 if update.data_type == DataType::Set {
                     self.entries.retain(|_, entry| entry.name != added.name);
                 }
@@ -140,7 +144,8 @@ impl State {
         self.generation = self.generation.saturating_add(1);
     }
 
-    /// Drops the writers below `floor`. This state must include the records of all replicas, each at that generation or later.
+    /// Drops the writers below `floor`. This state must include the records of all replicas, each at that
+    /// generation or later.
     pub(crate) fn compact(&mut self, floor: u32) {
         assert!(floor <= self.generation, "a replica's generation is part of the merged state");
         if floor <= self.compacted.floor {
@@ -163,14 +168,15 @@ impl State {
 
     /// The time of the last update, if the record can be purged like a tombstone.
     ///
-    /// A record that has left generation zero stays. A replica without it would write below the floor of a replica that
-    /// has missed the purge.
+    /// A record that has left generation zero stays. A replica without it would write below the floor of a
+    /// replica that has missed the purge.
     pub(crate) fn tombstone(&self) -> Option<u32> {
         let is_empty = self.entries.is_empty() && self.count() == 0;
         (is_empty && self.generation == 0).then_some(self.updated)
     }
 
-    /// Whether it has no entry and no sum. A count of zero is not enough: two counters at zero can merge to another count.
+    /// Whether it has no entry and no sum. A count of zero is not enough: two counters at zero can merge to
+    /// another count.
     pub(crate) fn holds_nothing(&self) -> bool {
         self.entries.is_empty() && self.sums.is_empty() && self.compacted.sum == 0
     }
@@ -190,8 +196,9 @@ impl State {
             || self.removed.contains(&dot)
     }
 
-    /// A writer ID is the generation (32 bits), a hash of the actor (64 bits) and a random part (32 bits). The random part
-    /// keeps a key that was purged from using a dot again, which an old snapshot may still name.
+    /// A writer ID is the generation (32 bits), a hash of the actor (64 bits) and a random part (32 bits).
+    /// The random part keeps a key that was purged from using a dot again, which an old snapshot may still
+    /// name.
     fn writer_of(&self, actor: StoreId, random: u32) -> StoreId {
         let prefix = u128::from(self.generation) << 64 | u128::from(xxh3_64(&actor.get().to_le_bytes()));
         let known = self.clock.iter().map(|(writer, _)| writer).find(|writer| writer.get() >> 32 == prefix);

@@ -1,8 +1,9 @@
 //! Converts between an [`Envelope`] and the [`Message`] of wire format 1, which all releases decode.
 //!
-//! That format has no room for further payloads. They travel as a plain write to a consensus key, with an operation
-//! number that no coordinator uses. Release 0.1.0 rejects that write, which identifies its version. The record is a kind
-//! byte and little-endian fields. Later versions may append fields, and a hello's length shows its [`Version`].
+//! That format has no room for further payloads. They travel as a plain write to a consensus key, with an
+//! operation number that no coordinator uses. Release 0.1.0 rejects that write, which identifies its version.
+//! The record is a kind byte and little-endian fields. Later versions may append fields, and a hello's length
+//! shows its [`Version`].
 
 #[cfg(test)]
 pub(crate) mod frozen;

@@ -1,5 +1,5 @@
-//! The messages of membership changes. They are part of [`Version::V3`](crate::types::envelope::Version::V3), so releases
-//! up to 0.1.1 drop them.
+//! The messages of membership changes. They are part of [`Version::V3`](crate::types::envelope::Version::V3),
+//! so releases up to 0.1.1 drop them.
 
 #[cfg(test)]
 mod frozen;
@@ -36,9 +36,11 @@ pub(crate) enum Control {
         repairs: bool,
     },
     Report(Report),
-    /// Asks a seed for its view, and gives the sender's address. It needs no handshake, because the sender has not started.
+    /// Asks a seed for its view, and gives the sender's address. It needs no handshake, because the sender
+    /// has not started.
     Seek(Addresses),
-    /// The seed's answer, and whether it belongs to a new cluster that is still waiting for its initial members.
+    /// The seed's answer, and whether it belongs to a new cluster that is still waiting for its initial
+    /// members.
     Found(PlannedView, Addresses, bool),
 }
 
@@ -74,11 +76,13 @@ pub(crate) struct Report {
     pub(crate) transferred: u64,
     /// The sources that its state transfer waits for.
     pub(crate) lacks: Vec<NodeId>,
-    /// Keys that may have lost their latest write in its last state transfer. Release 0.1.2 omits it and the next field.
+    /// Keys that may have lost their latest write in its last state transfer. Release 0.1.2 omits it and the
+    /// next field.
     pub(crate) lost: Vec<Key>,
     /// Keys whose corrupt records the repair could not refetch, or whose timestamps it does not trust.
     pub(crate) unrepairable: Vec<Key>,
-    /// The peers that its autopilot has heard from recently. An empty list is omitted, as up to release 0.1.4.
+    /// The peers that its autopilot has heard from recently. An empty list is omitted, as up to release
+    /// 0.1.4.
     pub(crate) live: Vec<NodeId>,
 }
 

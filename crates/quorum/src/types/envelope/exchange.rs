@@ -46,8 +46,8 @@ pub(crate) struct Pull {
 pub(crate) enum Scope {
     /// All that it replicates, in wire format 1.
     Legacy,
-    /// All that it replicates, or only those that the change in progress moves to it. It has the records of `holders` where
-    /// the page begins, so a key that one of them replicates needs only a digest.
+    /// All that it replicates, or only those that the change in progress moves to it. It has the records of
+    /// `holders` where the page begins, so a key that one of them replicates needs only a digest.
     Range { is_change: bool, holders: Vec<NodeId> },
     /// These, sorted.
     Keys(Vec<Bytes>),

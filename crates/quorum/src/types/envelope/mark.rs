@@ -1,4 +1,5 @@
-//! The mark that a node announces after each durable write, with which its peers detect a rollback of its storage.
+//! The mark that a node announces after each durable write, with which its peers detect a rollback of its
+//! storage.
 
 use bytes::{BufMut, BytesMut};
 use quorate_core::{BootId, StoreId};

@@ -42,11 +42,12 @@ impl Levels {
         Self { shape: Shape::flat(n), read: Level::AtLeast(r), write: Level::AtLeast(w) }
     }
 
-    /// Whether each read quorum overlaps each write quorum, from any zones. For plain counts this is `r + w > n`.
+    /// Whether each read quorum overlaps each write quorum, from any zones. For plain counts this is
+    /// `r + w > n`.
     ///
-    /// A read then sees each write acknowledged before it began, or a write that replaced it. [`Manner::LastWriter`]
-    /// decides that by timestamp. A read may also see an unacknowledged write that the next read misses, unless read
-    /// repair is blocking.
+    /// A read then sees each write acknowledged before it began, or a write that replaced it.
+    /// [`Manner::LastWriter`] decides that by timestamp. A read may also see an unacknowledged write that the
+    /// next read misses, unless read repair is blocking.
     pub fn intersects(&self) -> bool {
         self.pairs().all(|(read, write)| self.intersects_from(read, write))
     }
@@ -63,8 +64,8 @@ impl Levels {
 
     /// Whether these levels make each key linearizable in the given mode.
     ///
-    /// Always `false` for causal and last-writer-wins keyspaces: even with overlapping quorums, one read can see a
-    /// write in flight and the next can miss it.
+    /// Always `false` for causal and last-writer-wins keyspaces: even with overlapping quorums, one read can
+    /// see a write in flight and the next can miss it.
     pub fn linearizable(&self, manner: Manner) -> bool {
         match manner {
             Manner::Causal | Manner::LastWriter => false,
@@ -82,7 +83,8 @@ impl Levels {
         self.spare(self.write)
     }
 
-    /// How many arbitrary replica failures both reads and writes tolerate; `None` if either level cannot be met.
+    /// How many arbitrary replica failures both reads and writes tolerate; `None` if either level cannot be
+    /// met.
     ///
     /// ```
     /// use quorate_quorum::level::Levels;
@@ -109,8 +111,8 @@ impl Levels {
 
 /// Whether all quorums of two levels intersect.
 ///
-/// Disjoint quorums exist if each zone has enough replicas for both zone demands, and all replicas together suffice for
-/// both levels. A demand without a zone can use the remaining replicas of any zone.
+/// Disjoint quorums exist if each zone has enough replicas for both zone demands, and all replicas together
+/// suffice for both levels. A demand without a zone can use the remaining replicas of any zone.
 fn meet(shape: &Shape, one: Level, one_from: Zone, other: Level, other_from: Zone) -> bool {
     let one = one.demands(shape, one_from);
     let other = other.demands(shape, other_from);
@@ -142,7 +144,8 @@ impl Shape {
         shared.sort_unstable();
         let alone = demand.owners - shared.iter().sum::<usize>();
         let machines = alone + shared.len();
-        // This many hosts must fail for too few to remain. The smallest hosts take the fewest replicas with them.
+        // This many hosts must fail for too few to remain. The smallest hosts take the fewest replicas with
+        // them.
         let failing = machines - machines.min(demand.needed) + 1;
         let fewest: usize = std::iter::repeat_n(1, alone).chain(shared).take(failing).sum();
         Some(spare.min(fewest.saturating_sub(1)))

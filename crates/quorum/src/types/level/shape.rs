@@ -27,8 +27,8 @@ impl Shape {
 
     /// Creates the shape of these replicas from their zones and hosts.
     ///
-    /// Replicas on one host fail together, so a level requires as many hosts as replicas, or all hosts if there are
-    /// fewer. With three replicas on two hosts, a quorum needs both hosts.
+    /// Replicas on one host fail together, so a level requires as many hosts as replicas, or all hosts if
+    /// there are fewer. With three replicas on two hosts, a quorum needs both hosts.
     pub fn of<'a>(owners: impl IntoIterator<Item = &'a Member>) -> Self {
         let mut machines: BTreeMap<(Zone, u64), u8> = BTreeMap::new();
         for owner in owners {

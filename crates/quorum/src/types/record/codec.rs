@@ -15,7 +15,8 @@ use crate::types::session::Dependencies;
 use crate::types::version::{Ordinal, Stamp};
 
 impl Record {
-    /// Encodes the format version, mode, body and a 4-byte checksum, which keeps a corrupt record from being merged.
+    /// Encodes the format version, mode, body and a 4-byte checksum, which keeps a corrupt record from being
+    /// merged.
     pub(crate) fn encode(&self) -> Bytes {
         let siblings = match self {
             Self::Causal(set) => set.to_bytes(encode_sibling),

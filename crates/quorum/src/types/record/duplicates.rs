@@ -1,8 +1,8 @@
 //! Deduplicates causal writes that got two dots.
 //!
-//! A coordinator that is not a replica asks one to assign the dot, and a second if the first is silent. Both may do so.
-//! A write ID identifies the duplicates, and a replacing write remembers that ID so that a late duplicate does not
-//! reappear.
+//! A coordinator that is not a replica asks one to assign the dot, and a second if the first is silent. Both
+//! may do so. A write ID identifies the duplicates, and a replacing write remembers that ID so that a late
+//! duplicate does not reappear.
 
 use quorate_causality::{Dot, DottedSet};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -14,8 +14,8 @@ use crate::types::message::CallId;
 const SENT_TWICE: u64 = 1;
 /// The maximum number of remembered writes for which a second replica was asked.
 const SENT_TWICE_MAX: usize = 64;
-/// The maximum number of other remembered writes. Such a write has a duplicate only if it was replaced before the
-/// second request became known.
+/// The maximum number of other remembered writes. Such a write has a duplicate only if it was replaced before
+/// the second request became known.
 const OTHERS_MAX: usize = 16;
 /// The maximum number of replaced writes in a record.
 pub(crate) const REPLACED_MAX: usize = SENT_TWICE_MAX + OTHERS_MAX;
@@ -35,7 +35,8 @@ fn is_same(one: u64, other: u64) -> bool {
     one | SENT_TWICE == other | SENT_TWICE
 }
 
-/// Finds the dot of a write, and records whether a second replica was asked. Also returns whether that changed the set.
+/// Finds the dot of a write, and records whether a second replica was asked. Also returns whether that
+/// changed the set.
 pub(crate) fn find_write(set: &mut DottedSet<Sibling>, id: u64) -> Option<(Dot, bool)> {
     let (dot, sibling) = set.iter_mut().find(|(_, sibling)| is_same(sibling.write, id))?;
     let known = sibling.write;

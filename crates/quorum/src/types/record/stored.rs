@@ -1,8 +1,8 @@
 //! A record in storage format 2.
 //!
-//! The encoded record is followed by the time at which this node stored it (4 bytes, seconds since the Unix epoch) and
-//! by the storage trailer. The trailer covers the key, the time and the record's own checksum. Format 1 stored the bare
-//! record, which stays readable.
+//! The encoded record is followed by the time at which this node stored it (4 bytes, seconds since the Unix
+//! epoch) and by the storage trailer. The trailer covers the key, the time and the record's own checksum.
+//! Format 1 stored the bare record, which stays readable.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_storage::internal::checksum::{Location, TRAILER_BYTES};

@@ -6,7 +6,8 @@ use quorate_storage::internal::wire::Reader;
 
 use super::Floor;
 
-/// Bloom filters of evicted keys (Bloom 1970). A false positive makes a read contact more replicas than it needs.
+/// Bloom filters of evicted keys (Bloom 1970). A false positive makes a read contact more replicas than it
+/// needs.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub(super) struct Forgotten {
     /// Keys whose version a quorum was known to hold.

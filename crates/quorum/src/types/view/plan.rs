@@ -8,7 +8,8 @@ use quorate_storage::internal::wire::Reader;
 use super::View;
 use crate::types::wire::{put_nodes, put_optional, put_view, read_nodes, read_view};
 
-/// Accompanies a joint view that a [`Procedure`](crate::procedure::Procedure) began. Such a change completes by itself.
+/// Accompanies a joint view that a [`Procedure`](crate::procedure::Procedure) began. Such a change completes
+/// by itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Plan {
     /// The replication factor among the new members.

@@ -9,17 +9,20 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Member;
 
-/// Replica placement: chooses the members that hold a key. It must be deterministic and the same on all nodes.
+/// Replica placement: chooses the members that hold a key. It must be deterministic and the same on all
+/// nodes.
 ///
-/// A closure with the arguments of [`place`](Strategy::place) implements this trait. A strategy with a lookup table
-/// rebuilds it in [`prepare`](Strategy::prepare); [`Placed`] does that for rings and slot tables.
+/// A closure with the arguments of [`place`](Strategy::place) implements this trait. A strategy with a lookup
+/// table rebuilds it in [`prepare`](Strategy::prepare); [`Placed`] does that for rings and slot tables.
 #[doc(alias("replica placement", "partitioner"))]
 pub trait Strategy: Send + Sync + 'static {
-    /// Appends `count` distinct members to `owners` in preference order, or all members if there are fewer. The caller
-    /// ignores non-members and duplicates. Missing replicas count as unavailable for `Quorum` and `All`.
+    /// Appends `count` distinct members to `owners` in preference order, or all members if there are fewer.
+    /// The caller ignores non-members and duplicates. Missing replicas count as unavailable for `Quorum` and
+    /// `All`.
     fn place(&self, key: &Key, members: &[Member], count: usize, owners: &mut Vec<NodeId>);
 
-    /// Announces the member lists that later calls will use: the current one and, during a change, the new one.
+    /// Announces the member lists that later calls will use: the current one and, during a change, the new
+    /// one.
     fn prepare(&mut self, members: &[Member], next: Option<&[Member]>) {
         let _ = (members, next);
     }
@@ -53,7 +56,8 @@ impl std::fmt::Debug for dyn Strategy {
     }
 }
 
-/// Adapts a [`Placement`], such as a consistent hash ring from `quorate-ring`. It is rebuilt when the members change.
+/// Adapts a [`Placement`], such as a consistent hash ring from `quorate-ring`. It is rebuilt when the members
+/// change.
 ///
 /// ```
 /// use quorate_quorum::{Config, NodeId, View};
@@ -112,8 +116,8 @@ where
 
 /// Rendezvous hashing (Thaler and Ravishankar 1998) that spreads replicas over zones first, then over hosts.
 ///
-/// Adding or removing a member moves only the keys that it replicates. Each lookup hashes all members, so use a ring
-/// for more than a few hundred.
+/// Adding or removing a member moves only the keys that it replicates. Each lookup hashes all members, so use
+/// a ring for more than a few hundred.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ZonedRendezvous;
 

@@ -150,8 +150,8 @@ fn read_call(reader: &mut Reader) -> Result<CallId, WireError> {
     Ok(CallId { boot: BootId::new(reader.u64()?), operation: reader.u64()?, attempt: reader.u32()? })
 }
 
-/// Writes the epoch, the replication factor, the members and the next members. The maximum count stands for no next
-/// members.
+/// Writes the epoch, the replication factor, the members and the next members. The maximum count stands for
+/// no next members.
 pub(crate) fn put_view(view: &View, head: &mut BytesMut) {
     head.put_u64_le(view.epoch);
     head.put_u8(view.replicas);

@@ -37,7 +37,8 @@ impl Scenario {
         }
     }
 
-    /// Weak writes reach the leaving replicas after the transfer, and are too old for a handover when the change ends.
+    /// Weak writes reach the leaving replicas after the transfer, and are too old for a handover when the
+    /// change ends.
     fn keep_a_change_open(&mut self, view: &View, next: Vec<Member>) -> Result<(), Violation> {
         self.clients.carts.converged = None;
         let (isolated, joint) = (view.members[0].node, view.joint(next));
@@ -51,7 +52,8 @@ impl Scenario {
         self.rest()
     }
 
-    /// A quorum write survives on one volume of two that return, and clients go on as soon as the nodes let them.
+    /// A quorum write survives on one volume of two that return, and clients go on as soon as the nodes let
+    /// them.
     fn return_old_volumes(&mut self, view: &View) -> Result<(), Violation> {
         let mut members: Vec<NodeId> = view.nodes();
         let [older, newer, stale] = [(); 3].map(|()| members.swap_remove(self.rng.index(members.len())));
@@ -63,7 +65,8 @@ impl Scenario {
         self.clients.hurry(self.world.now());
         self.serve(Duration::from_secs(2))?;
         let newer_volume = copy(self, newer);
-        // A key that the cut did not touch may have been deleted and purged. A forsake lets an older copy bring it back.
+        // A key that the cut did not touch may have been deleted and purged. A forsake lets an older copy
+        // bring it back.
         let may_purge =
             self.options.keyspace == CONSENSUS && self.options.deletes > 0 && view.members.len() > 3;
         let older_volume = if may_purge { copy(self, older) } else { older_volume };
@@ -92,7 +95,8 @@ impl Scenario {
         self.read_all()
     }
 
-    /// Restores all members. A quorum write may be in one backup only, because another is from a node that has lost its disk.
+    /// Restores all members. A quorum write may be in one backup only, because another is from a node that
+    /// has lost its disk.
     fn restore_all(&mut self, view: &View) -> Result<(), Violation> {
         let mut members: Vec<NodeId> = view.nodes();
         let [wiped, stale] = [(); 2].map(|()| members.swap_remove(self.rng.index(members.len())));

@@ -1,4 +1,5 @@
-//! Membership changes in a quiet cluster that has wrong clocks or a corrupt record. They must end, and lose nothing.
+//! Membership changes in a quiet cluster that has wrong clocks or a corrupt record. They must end, and lose
+//! nothing.
 
 use std::time::Duration;
 
@@ -30,7 +31,8 @@ impl Scenario {
         self.rest()
     }
 
-    /// Corrupts one copy of a key. Then removes a dead replica of that key, or all other members, or repairs the key.
+    /// Corrupts one copy of a key. Then removes a dead replica of that key, or all other members, or repairs
+    /// the key.
     pub(super) fn change_beside_damage(&mut self) -> Result<(), Violation> {
         let (node, view) = (self.any_node(), self.board.notes().view.clone());
         let Some(mut disk) = self.world.node(node).map(|host| host.copy_disk()) else { return Ok(()) };

@@ -137,7 +137,8 @@ impl Scenario {
         Ok(())
     }
 
-    /// New storage that has waited while all stores were replaced counts as another cluster's. It needs a new start.
+    /// New storage that has waited while all stores were replaced counts as another cluster's. It needs a new
+    /// start.
     pub(super) fn replace_strays(&mut self, view: &View) -> Result<(), Violation> {
         let is_stray = |(node, host): &(NodeId, &super::Host)| {
             let is_rejected = host.core().progress().mismatches.iter().any(|(_, field)| *field == "cluster");

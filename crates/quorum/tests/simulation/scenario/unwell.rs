@@ -1,4 +1,5 @@
-//! A node that is unwell but still answers, in a cluster that is otherwise quiet and has at least three replicas.
+//! A node that is unwell but still answers, in a cluster that is otherwise quiet and has at least three
+//! replicas.
 
 use std::time::Duration;
 
@@ -53,7 +54,8 @@ impl Scenario {
         self.rest()
     }
 
-    /// A timestamp from that clock would hide the writes that follow through the `other` node, and spread once its time has come.
+    /// A timestamp from that clock would hide the writes that follow through the `other` node, and spread
+    /// once its time has come.
     fn run_clock_fast(&mut self, node: NodeId, other: NodeId) -> Result<(), Violation> {
         let right = *self.board.notes().clock_offsets.get(&node).unwrap_or(&CLOCK_OFFSETS[1]);
         for offset in [right + 30 * SECOND, right] {
@@ -74,8 +76,8 @@ impl Scenario {
         Ok(())
     }
 
-    /// All nodes lose power, so the peers forget how far the node had come. The node returns without its last commits, and applies
-    /// further updates at once.
+    /// All nodes lose power, so the peers forget how far the node had come. The node returns without its last
+    /// commits, and applies further updates at once.
     fn lose_last_commits(&mut self, node: NodeId) -> Result<(), Violation> {
         let round = self.options.sync_max + Duration::from_millis(10);
         self.clients.burst_to(self.world.now(), node);

@@ -1,5 +1,5 @@
-//! Administrative requests and their answers, in the self-describing encoding. Add fields with defaults, and rename
-//! nothing.
+//! Administrative requests and their answers, in the self-describing encoding. Add fields with defaults, and
+//! rename nothing.
 
 #[cfg(test)]
 mod frozen;

@@ -23,8 +23,8 @@ impl<S: StateMachine + Source> Node<S> {
         )
     }
 
-    /// Runs a linearizable [`read`](Node::read), and subscribes to exactly the events that follow the state that it
-    /// saw. Use it to start, and again after a gap.
+    /// Runs a linearizable [`read`](Node::read), and subscribes to exactly the events that follow the state
+    /// that it saw. Use it to start, and again after a gap.
     ///
     /// # Cancel safety
     ///

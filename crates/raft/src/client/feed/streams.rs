@@ -1,11 +1,11 @@
 //! Fetches events for subscriptions, in the background.
 //!
-//! Each subscription has a [`Queue`] of fetched events, and a cursor: its position in the feed. A [`Stream`] is a task that fills
-//! many queues with one long poll at a time. It asks for the keys of all its queues from their lowest cursor on, and each queue
-//! takes its own part of the page that comes back.
+//! Each subscription has a [`Queue`] of fetched events, and a cursor: its position in the feed. A [`Stream`]
+//! is a task that fills many queues with one long poll at a time. It asks for the keys of all its queues from
+//! their lowest cursor on, and each queue takes its own part of the page that comes back.
 //!
-//! A queue with a backlog would hold back the others of its stream. It therefore moves to a stream of [`Kind::Behind`], and
-//! returns to one of [`Kind::Current`] when it has caught up.
+//! A queue with a backlog would hold back the others of its stream. It therefore moves to a stream of
+//! [`Kind::Behind`], and returns to one of [`Kind::Current`] when it has caught up.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -26,7 +26,8 @@ use crate::types::read_token::ReadToken;
 /// The streams of one client, or of one subscription on a member.
 pub(crate) struct Streams {
     origin: Origin,
-    /// The streams of `Kind::Current`, each with the runtime that runs it. Only these are shared with later subscriptions.
+    /// The streams of `Kind::Current`, each with the runtime that runs it. Only these are shared with later
+    /// subscriptions.
     current: Mutex<Vec<(Option<tokio::runtime::Id>, WeakStreamSender)>>,
 }
 
@@ -62,7 +63,8 @@ pub(super) enum Kind {
     Single,
 }
 
-/// Adds queues to a stream. Each queue holds one, so the stream ends with its last queue, and their number bounds the channel.
+/// Adds queues to a stream. Each queue holds one, so the stream ends with its last queue, and their number
+/// bounds the channel.
 pub(super) type StreamSender = UnboundedSender<Weak<Queue>>;
 
 type WeakStreamSender = WeakUnboundedSender<Weak<Queue>>;
@@ -105,7 +107,8 @@ impl Streams {
         sender
     }
 
-    /// Fetches one page, with a token that names its log. If `waits`, this is a long poll, which waits for an event.
+    /// Fetches one page, with a token that names its log. If `waits`, this is a long poll, which waits for an
+    /// event.
     async fn poll(
         &self,
         cursor: Cursor,
@@ -140,7 +143,8 @@ struct Stream {
 impl Stream {
     /// Polls until the last queue has left, which closes `joins`.
     ///
-    /// A new queue interrupts a poll that waits. The next poll does not wait, so a series of joins starves no queue.
+    /// A new queue interrupts a poll that waits. The next poll does not wait, so a series of joins starves no
+    /// queue.
     async fn run(mut self) {
         let created = Instant::now();
         let mut waits = false;
@@ -155,8 +159,8 @@ impl Stream {
             let result = {
                 let start = Instant::now();
                 let Self { streams, joins, joined, .. } = &mut self;
-                // Yields `None` if `joins` closes. A poll that does not wait is never interrupted by a join, so the
-                // loop then only collects the new queues.
+                // Yields `None` if `joins` closes. A poll that does not wait is never interrupted by a join,
+                // so the loop then only collects the new queues.
                 let interruption = async {
                     while joined.is_empty() || !waits {
                         joined.retain(|queue| queue.strong_count() > 0);
@@ -236,19 +240,20 @@ impl Stream {
         }
     }
 
-    /// After a full page that ends at `next`, moves the queues with a backlog away from the others. `is_repeated` says
-    /// whether the page before was full too.
+    /// After a full page that ends at `next`, moves the queues with a backlog away from the others.
+    /// `is_repeated` says whether the page before was full too.
     fn split(&mut self, deliveries: Vec<Delivery>, next: Cursor, is_repeated: bool) {
-        // If some queues are past the page, the backlog belongs to the rest, which hold them back. If all are at its end, the
-        // backlog belongs to the queues that took more bytes than the mean.
+        // If some queues are past the page, the backlog belongs to the rest, which hold them back. If all are
+        // at its end, the backlog belongs to the queues that took more bytes than the mean.
         let is_any_ahead = deliveries.iter().any(|delivery| delivery.cursor > next);
         let total = deliveries.iter().map(|delivery| delivery.bytes).sum::<usize>();
         let count = deliveries.len();
         let (busy, others): (Vec<_>, Vec<_>) = deliveries.into_iter().partition(|delivery| {
             if is_any_ahead { delivery.cursor == next } else { delivery.bytes * count > total }
         });
-        // A page shows only a few of many busy queues, so a queue that got nothing may have a backlog too. These n queues
-        // move to about √n streams of √n each. A group without a backlog returns after one poll.
+        // A page shows only a few of many busy queues, so a queue that got nothing may have a backlog too.
+        // These n queues move to about √n streams of √n each. A group without a backlog returns after one
+        // poll.
         let (unknown, staying): (Vec<_>, Vec<_>) =
             others.into_iter().partition(|delivery| is_repeated && !is_any_ahead && delivery.bytes == 0);
         for group in unknown.chunks(unknown.len().isqrt().max(1)).chain(busy.chunks(QUEUES_MAX)) {

@@ -20,8 +20,8 @@ use crate::types::typed;
 
 /// Follows the change feed. It yields each command's events once and in log order, or a [`FeedError`].
 ///
-/// From the first [`next`](Self::next) on, a task fetches up to about 1 MiB of events ahead. So a subscription that is not
-/// awaited delays no other call, and keeps its place while only other keys change.
+/// From the first [`next`](Self::next) on, a task fetches up to about 1 MiB of events ahead. So a
+/// subscription that is not awaited delays no other call, and keeps its place while only other keys change.
 #[must_use = "a subscription does nothing unless it is awaited"]
 pub struct Subscription<E> {
     streams: Arc<Streams>,
@@ -105,8 +105,8 @@ impl<E: DeserializeOwned> Subscription<E> {
         }
     }
 
-    /// Limits the [keyed events](crate::feed::Source::emit_keyed) to these keys. The server does the filtering. Call it before
-    /// the first [`next`](Self::next).
+    /// Limits the [keyed events](crate::feed::Source::emit_keyed) to these keys. The server does the
+    /// filtering. Call it before the first [`next`](Self::next).
     pub fn with_keys(mut self, keys: impl Into<Keys>) -> Self {
         self.leave_stream(keys.into());
         self
@@ -132,8 +132,8 @@ impl<E: DeserializeOwned> Subscription<E> {
         }
     }
 
-    /// The latest [progress event](crate::feed::Source::emit_progress) that has arrived, if all events before it have been yielded.
-    /// It arrives with other events, and on a client at least every 2 s.
+    /// The latest [progress event](crate::feed::Source::emit_progress) that has arrived, if all events before
+    /// it have been yielded. It arrives with other events, and on a client at least every 2 s.
     pub fn progress(&self) -> Option<E> {
         let (_, event) = self.queue.lock().progress()?.clone();
         typed::decode(&event).ok()

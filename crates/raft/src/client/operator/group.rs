@@ -10,7 +10,8 @@ use crate::types::membership::{Member, MemberRole};
 use crate::types::state_machine::StateMachine;
 
 impl<S: StateMachine> Node<S> {
-    /// For `quorate::Cluster` only. It sends no message, and waits for neither the disk nor the state machine.
+    /// For `quorate::Cluster` only. It sends no message, and waits for neither the disk nor the state
+    /// machine.
     #[doc(hidden)]
     pub async fn report(&self) -> Result<ReplicaReport, AdminError> {
         Box::pin(report(&self.any)).await

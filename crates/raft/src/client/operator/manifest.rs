@@ -1,6 +1,7 @@
 //! The list of a backup's files, which its folder has in JSON. A scheduled backup has it only on request.
 //!
-//! Add fields with defaults, and rename nothing. Raise the version only if an older program must refuse the folder.
+//! Add fields with defaults, and rename nothing. Raise the version only if an older program must refuse the
+//! folder.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! What one node says about itself. Another node makes the [status](super::status) of the cluster from these reports.
+//! What one node says about itself. Another node makes the [status](super::status) of the cluster from these
+//! reports.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! The status of a whole cluster. Its JSON form is public, and `crates/quorate/docs/status.md` describes each field.
+//! The status of a whole cluster. Its JSON form is public, and `crates/quorate/docs/status.md` describes each
+//! field.
 //!
 //! Node IDs are text, because many JSON readers round large integers.
 

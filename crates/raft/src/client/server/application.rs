@@ -49,8 +49,8 @@ fn prepare<S: Service>(node: &AnyNode, caller: Caller, bytes: &Bytes) -> Result<
     Ok(node::prepare::<S>(node, command, Some(bytes))?)
 }
 
-/// While another member runs a higher version, the client may have that version too. This program then reads the command as it would
-/// read that member's.
+/// While another member runs a higher version, the client may have that version too. This program then reads
+/// the command as it would read that member's.
 fn decode_command<S: Service>(node: &AnyNode, bytes: &Bytes) -> Result<S::Command, CommandError> {
     let (command, dropped) = decode::<S>(bytes, node.schema())?;
     if dropped.is_empty() || !node.status().has_newer_member {

@@ -129,8 +129,8 @@ impl Responder {
             }
             Request::Poll { cursor, filter, log, wait } => {
                 self.application()?;
-                // A node that is cut off would leave its subscribers waiting while the others commit. One that has
-                // stopped still delivers what it has applied.
+                // A node that is cut off would leave its subscribers waiting while the others commit. One
+                // that has stopped still delivers what it has applied.
                 if !node.is_stopping() {
                     ready(node).await?;
                 }
@@ -166,7 +166,8 @@ impl Responder {
             ))
     }
 
-    /// Whether a client in this process may call [`propose`](Self::propose), and so skip the encoding of the response.
+    /// Whether a client in this process may call [`propose`](Self::propose), and so skip the encoding of the
+    /// response.
     pub(in crate::client) fn is_canonical(&self) -> bool {
         self.application.as_ref().is_some_and(|application| application.is_canonical)
     }
@@ -238,7 +239,8 @@ fn answers_without_leader(node: &AnyNode, consistency: Consistency) -> bool {
     }
 }
 
-/// Waits briefly for an election. A refusal tells the client that the request had no effect, which a timeout would not.
+/// Waits briefly for an election. A refusal tells the client that the request had no effect, which a timeout
+/// would not.
 pub(super) async fn ready(node: &AnyNode) -> Result<Status, Failure> {
     // If nothing commits, no other node would do better, and reads and the member list still work.
     let is_ready =

@@ -8,8 +8,8 @@ use quorate_driver::handle::{Events, Replicated, Stop, Unhealthy, UnsafeToStop, 
 use super::Server;
 use crate::engine::{Event, Status};
 
-/// The handle of the server's [`Node`](crate::Node), so `shutdown` stops the node. To end only the service, drop the
-/// server and keep the node.
+/// The handle of the server's [`Node`](crate::Node), so `shutdown` stops the node. To end only the service,
+/// drop the server and keep the node.
 impl Handle for Server {
     type Status = Status;
     type Event = Event;

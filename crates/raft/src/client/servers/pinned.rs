@@ -1,8 +1,10 @@
-//! Keeps the clients of a sibling crate's protocol with the cluster that they first reached, or with its successor.
+//! Keeps the clients of a sibling crate's protocol with the cluster that they first reached, or with its
+//! successor.
 //!
-//! A request is eight bytes of `0xff`, the expected instances, and the protocol's own request. A reply is a kind, the
-//! server's instance, and the protocol's own reply or a reason. From another cluster, that is a byte which says whether the server's
-//! process has formed it. Release 0.1.2 rejects such a request, and gets the bare one.
+//! A request is eight bytes of `0xff`, the expected instances, and the protocol's own request. A reply is a
+//! kind, the server's instance, and the protocol's own reply or a reason. From another cluster, that is a
+//! byte which says whether the server's process has formed it. Release 0.1.2 rejects such a request, and gets
+//! the bare one.
 
 #[cfg(test)]
 mod frozen;
@@ -38,15 +40,15 @@ pub(super) struct ForeignServer {
 }
 
 impl Servers {
-    /// For soft state, which clients write again after all servers were wiped. The client then moves to a cluster that has
-    /// replaced its own.
+    /// For soft state, which clients write again after all servers were wiped. The client then moves to a
+    /// cluster that has replaced its own.
     #[doc(hidden)]
     pub fn follow_replacement(&self, follows: bool) {
         self.lock().foreign = follows.then(ForeignServers::new);
     }
 
-    /// Calls a server that uses [`Node::answer_pinned`]. One of another cluster rejects the call, and is suspended.
-    /// With `owns_address`, the caller sets its address again, so it is removed.
+    /// Calls a server that uses [`Node::answer_pinned`]. One of another cluster rejects the call, and is
+    /// suspended. With `owns_address`, the caller sets its address again, so it is removed.
     #[doc(hidden)]
     pub async fn call_pinned(
         &self,
@@ -85,8 +87,8 @@ impl Servers {
         reply
     }
 
-    /// Whether the servers may have moved since the last search. A recent one counts as current, because some name servers vary
-    /// their answers.
+    /// Whether the servers may have moved since the last search. A recent one counts as current, because some
+    /// name servers vary their answers.
     async fn has_seed_changed(&self) -> bool {
         if self.lock().chosen.is_some_and(|at| at.elapsed() < FRESH_FOR) {
             return false;
@@ -139,10 +141,12 @@ impl Servers {
         Err(Status::new(code, other_cluster(node)))
     }
 
-    /// Records a server of another cluster. Meeting it in a second turn means that all others have been tried.
+    /// Records a server of another cluster. Meeting it in a second turn means that all others have been
+    /// tried.
     ///
-    /// That cluster must last a minute, because it may be another deployment behind a stale DNS answer. A cluster name rules that
-    /// out, and so does a server that has just formed it. Then most of the servers that the seeds or the list name are enough.
+    /// That cluster must last a minute, because it may be another deployment behind a stale DNS answer. A
+    /// cluster name rules that out, and so does a server that has just formed it. Then most of the servers
+    /// that the seeds or the list name are enough.
     fn is_replaced_by(&self, instance: Instance, has_formed: bool, node: NodeId) -> Option<bool> {
         let mut state = self.lock();
         let named = self.named(&state);
@@ -190,7 +194,8 @@ impl<S: StateMachine> Node<S> {
                 result => (DONE, result?),
             },
         };
-        // An instance that has committed nothing may not last. Nor may a recovered one before it has a leader.
+        // An instance that has committed nothing may not last. Nor may a recovered one before it has a
+        // leader.
         let token = self.read_token();
         let is_established = token.index > 0 && self.status().leader.is_some();
         let instance = if is_established { token.instance } else { None };
@@ -199,7 +204,8 @@ impl<S: StateMachine> Node<S> {
 }
 
 impl AnyNode {
-    /// Accepts the client of a cluster from which this one was restored or recovered, if it has given that one up.
+    /// Accepts the client of a cluster from which this one was restored or recovered, if it has given that
+    /// one up.
     pub(in crate::client) async fn check_lineage(&self, expected: Expected) -> Result<(), Failure> {
         let (lineage, _) = self.ask(Request::Lineage).await?;
         let is_known =

@@ -26,7 +26,8 @@ pub(super) struct Search {
 pub(super) struct Found {
     pub(super) resolved: Vec<String>,
     pub(super) server: Result<(NodeId, String), Arc<AddressError>>,
-    /// Set if there is no server, and more than half of the addresses have refused the credential or the cluster name.
+    /// Set if there is no server, and more than half of the addresses have refused the credential or the
+    /// cluster name.
     pub(super) refusal: Option<String>,
 }
 
@@ -79,7 +80,8 @@ pub(super) async fn resolve(
     (Vec::from_iter(addresses), failure)
 }
 
-/// Dials in order. An attempt that is slow continues beside the next. Each refused credential or cluster name is added to `refusals`.
+/// Dials in order. An attempt that is slow continues beside the next. Each refused credential or cluster name
+/// is added to `refusals`.
 async fn dial(
     transport: &dyn Transport,
     addresses: Vec<String>,

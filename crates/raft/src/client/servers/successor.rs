@@ -1,4 +1,5 @@
-//! A cluster that was restored or recovered from the client's. It may replace that one, or be a copy beside it.
+//! A cluster that was restored or recovered from the client's. It may replace that one, or be a copy beside
+//! it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Counts the servers that another cluster has taken over.
 //!
-//! A client tries its servers in turn, so meeting one again ends a round in which it has tried all others. Only a whole round
-//! counts: a part of one may have missed a server of the client's own cluster, and an earlier one may be out of date.
+//! A client tries its servers in turn, so meeting one again ends a round in which it has tried all others.
+//! Only a whole round counts: a part of one may have missed a server of the client's own cluster, and an
+//! earlier one may be out of date.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The applier without the type of its state machine: snapshots, restores, digests and checks of the database.
+//! The applier without the type of its state machine: snapshots, restores, digests and checks of the
+//! database.
 
 use std::io::Read;
 use std::panic::AssertUnwindSafe;
@@ -22,7 +23,8 @@ use crate::types::entry::EntryId;
 use crate::types::identity::Identity;
 use crate::types::state_machine::{Checkpoint, Flush, RestoreError};
 
-/// An [`Applier`](super::Applier) of any state machine. A reference to one with a concrete `M` coerces to this type.
+/// An [`Applier`](super::Applier) of any state machine. A reference to one with a concrete `M` coerces to
+/// this type.
 pub(crate) struct AnyApplier<M: ?Sized = dyn AnyMachine> {
     pub(crate) state: ApplyState,
     pub(super) machine: M,

@@ -1,4 +1,5 @@
-//! Applies one batch of committed entries. This loop handles each command, so it keeps the state machine's type.
+//! Applies one batch of committed entries. This loop handles each command, so it keeps the state machine's
+//! type.
 
 use bytes::Bytes;
 use quorate_core::schema::Dropped;
@@ -22,7 +23,8 @@ struct Pending<S: StateMachine> {
 }
 
 impl<S: StateMachine> Machine<S> {
-    /// `decoded` has an item for each [`EntryPayload::Command`], or is empty. The commands that it lacks are decoded here.
+    /// `decoded` has an item for each [`EntryPayload::Command`], or is empty. The commands that it lacks are
+    /// decoded here.
     pub(super) fn apply_batch(
         &mut self,
         state: &mut ApplyState,
@@ -42,8 +44,8 @@ impl<S: StateMachine> Machine<S> {
             match payload {
                 EntryPayload::Command(bytes) => {
                     let command = decoded.next().flatten();
-                    // Before any other answer, the collected commands run. The answers then stay in order, and a repeated
-                    // command finds its first response.
+                    // Before any other answer, the collected commands run. The answers then stay in order,
+                    // and a repeated command finds its first response.
                     match state.step(id, bytes)? {
                         Step::Apply { payload, start, request } => {
                             if let Some(request) = request {

@@ -4,12 +4,14 @@ use quorate_core::schema::Dropped;
 
 #[derive(Default)]
 pub(crate) struct Drops {
-    /// For `Schema::strict`: whether this program has read this node's data before. A field that it lacks is then taken to come from
-    /// a newer program.
+    /// For `Schema::strict`: whether this program has read this node's data before. A field that it lacks is
+    /// then taken to come from a newer program.
     pub(crate) has_read_data: bool,
-    /// For `Schema::strict`: whether the node has joined with no data. The same is then assumed for commands, which name no author.
+    /// For `Schema::strict`: whether the node has joined with no data. The same is then assumed for commands,
+    /// which name no author.
     pub(crate) has_joined_empty: bool,
-    /// What was dropped since the last report. Its `is_from_newer` says that all those fields are known to be unused additions.
+    /// What was dropped since the last report. Its `is_from_newer` says that all those fields are known to be
+    /// unused additions.
     unreported: Dropped,
 }
 

@@ -1,7 +1,8 @@
 //! A snapshot in format 2: an optional header, then the state machine's bytes.
 //!
-//! The header is a magic prefix, a length (u64) and the ledger. It is left out if the ledger is empty, unless the
-//! state machine's bytes start with the prefix. For a serde state in format 2.1, the ledger also carries the [`Author`].
+//! The header is a magic prefix, a length (u64) and the ledger. It is left out if the ledger is empty, unless
+//! the state machine's bytes start with the prefix. For a serde state in format 2.1, the ledger also carries
+//! the [`Author`].
 
 use std::io::{self, Read, Write};
 

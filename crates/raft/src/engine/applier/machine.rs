@@ -24,7 +24,8 @@ use crate::types::state_machine::{
     ApplyContext, Checkpoint, Command, Flush, ResponseCodec, RestoreError, SnapshotWriter, StateMachine,
 };
 
-/// A state machine of any type, in memory or on disk. For a state machine in memory, the methods about a database do nothing.
+/// A state machine of any type, in memory or on disk. For a state machine in memory, the methods about a
+/// database do nothing.
 pub(crate) trait AnyMachine: Send + Sync {
     fn facts(&mut self) -> Facts;
     fn uses_time(&self) -> bool;
@@ -50,7 +51,8 @@ pub(crate) trait AnyMachine: Send + Sync {
     /// The user's state machine, for reads.
     #[cfg(feature = "driver")]
     fn state(&self) -> &(dyn Any + Sync);
-    /// Applies a batch for a `Node`. `slots` has an item for each command, or is empty if no caller waits on this node.
+    /// Applies a batch for a `Node`. `slots` has an item for each command, or is empty if no caller waits on
+    /// this node.
     #[cfg(feature = "driver")]
     fn apply(
         &mut self,
@@ -124,7 +126,8 @@ impl<S: StateMachine> AnyMachine for Machine<S> {
     fn facts(&mut self) -> Facts {
         let application_version = self.inner.application_version();
         let schema = self.inner.schema();
-        // A type may panic when it is inspected. A build that would then abort must have asked for the checks.
+        // A type may panic when it is inspected. A build that would then abort must have asked for the
+        // checks.
         let may_inspect = cfg!(panic = "unwind") || schema.is_exact();
         let shapes = if may_inspect { S::Command::SHAPES } else { None };
         let version = self.inner.program_version();

@@ -35,8 +35,8 @@ impl AnyApplier {
         self.state.checkpoint.ledger.application.unwrap_or(0)
     }
 
-    /// Tries the migration to this program's version, and leaves the state as it is. Returns the state's version, or why the
-    /// migration has failed.
+    /// Tries the migration to this program's version, and leaves the state as it is. Returns the state's
+    /// version, or why the migration has failed.
     pub(crate) fn try_migration(&mut self) -> Result<Result<u32, String>, ApplyError> {
         let current = self.state.checkpoint.ledger.context(self.applied().index + 1);
         let from = current.application_version;

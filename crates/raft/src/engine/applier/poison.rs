@@ -1,7 +1,8 @@
 //! Finds and records the command at which `apply` panics.
 //!
-//! The record is a snapshot file: a version (u8, 1), and the first and the last index (u64 each) of the commands that may be the
-//! cause. The next process applies those one at a time, and removes the record once it has passed them.
+//! The record is a snapshot file: a version (u8, 1), and the first and the last index (u64 each) of the
+//! commands that may be the cause. The next process applies those one at a time, and removes the record once
+//! it has passed them.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};

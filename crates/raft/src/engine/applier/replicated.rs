@@ -17,7 +17,8 @@ use crate::types::membership::Configuration;
 use crate::types::session_id::SessionId;
 use crate::types::state_machine::{Checkpoint, Flush, nanos};
 
-/// The applied index, the replicated clocks and the client sessions, and what is known about the state machine.
+/// The applied index, the replicated clocks and the client sessions, and what is known about the state
+/// machine.
 pub(crate) struct ApplyState {
     pub(crate) facts: Facts,
     pub(super) checkpoint: Checkpoint,
@@ -120,7 +121,8 @@ impl ApplyState {
         })
     }
 
-    /// Fails if the schema refuses to drop these fields of a command. `version` is the cluster's application version.
+    /// Fails if the schema refuses to drop these fields of a command. `version` is the cluster's application
+    /// version.
     pub(super) fn admit_dropped(
         &mut self,
         id: EntryId,
@@ -131,8 +133,8 @@ impl ApplyState {
         self.drops.admit_command(dropped).map_err(|error| ApplyError::at(id, error))
     }
 
-    /// Checks a command that needs a newer version than the cluster has. Bincode has no names, so such a command is an
-    /// older one that was misread.
+    /// Checks a command that needs a newer version than the cluster has. Bincode has no names, so such a
+    /// command is an older one that was misread.
     pub(super) fn check_too_new(&self, id: EntryId, command: &[u8]) -> Result<(), ApplyError> {
         if self.facts.is_bincode.is_some_and(|is_bincode| is_bincode(command)) {
             let text = "it is bincode and decodes as a command that did not exist yet; run the older types until \

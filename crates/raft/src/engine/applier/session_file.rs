@@ -1,7 +1,7 @@
 //! Keeps idle sessions out of an on-disk state machine's checkpoint, which is stored at each commit.
 //!
-//! When repeating them has cost as much as storing all sessions once, the ledger is written to a file that is named
-//! after its index. Later checkpoints hold only the changes.
+//! When repeating them has cost as much as storing all sessions once, the ledger is written to a file that is
+//! named after its index. Later checkpoints hold only the changes.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;

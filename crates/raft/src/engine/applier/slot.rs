@@ -7,12 +7,13 @@ use super::poison::caught;
 
 /// Travels from a caller to the state machine with the decoded command, and back with the response.
 ///
-/// `C` and `R` are the state machine's command and response types. A `Node` makes the slots for its own state machine only,
-/// so the types always match.
+/// `C` and `R` are the state machine's command and response types. A `Node` makes the slots for its own state
+/// machine only, so the types always match.
 pub(crate) struct Slot(Box<dyn Any + Send>);
 
 struct Values<C, R> {
-    /// The command, if the caller has decoded it from the proposed bytes. The state machine then need not decode it again.
+    /// The command, if the caller has decoded it from the proposed bytes. The state machine then need not
+    /// decode it again.
     command: Option<C>,
     response: Option<R>,
 }
@@ -21,7 +22,8 @@ struct Values<C, R> {
 pub(crate) struct Answers {
     /// One answer for each slot that was passed, in order.
     pub(crate) answers: Vec<Answer<Slot>>,
-    /// Set if the destructor of a response without a caller has panicked. The node stops after it has answered the callers.
+    /// Set if the destructor of a response without a caller has panicked. The node stops after it has
+    /// answered the callers.
     pub(crate) panic: Option<String>,
 }
 

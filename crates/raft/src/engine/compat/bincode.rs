@@ -1,5 +1,5 @@
-//! Removes a node's bincode data once the cluster has reached format 2.1: a snapshot replaces it, and the log is
-//! discarded through the last bincode command.
+//! Removes a node's bincode data once the cluster has reached format 2.1: a snapshot replaces it, and the log
+//! is discarded through the last bincode command.
 
 use quorate_core::Time;
 

@@ -1,5 +1,5 @@
-//! The rules of format 1, which release 0.1.0 speaks, and the upgrade from it. Its configuration is fixed and records neither a
-//! cluster instance nor the voters' stores, and its messages have no header.
+//! The rules of format 1, which release 0.1.0 speaks, and the upgrade from it. Its configuration is fixed and
+//! records neither a cluster instance nor the voters' stores, and its messages have no header.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -98,8 +98,9 @@ pub(crate) fn shares_origin(state: &State, from: NodeId, store: StoreId, header:
     state.format_1_store(from) == Some(store) || header.receiver == Some(state.store())
 }
 
-/// Reads a request for a vote. In format 2 any node votes and the candidate's configuration decides whether that counts, because a
-/// learner may not have heard of its promotion. In format 1 the voter checks both stores.
+/// Reads a request for a vote. In format 2 any node votes and the candidate's configuration decides whether
+/// that counts, because a learner may not have heard of its promotion. In format 1 the voter checks both
+/// stores.
 pub(crate) fn vote_request(
     state: &State,
     candidate: NodeId,
@@ -127,8 +128,8 @@ pub(crate) fn is_used_by_leader(state: &State) -> bool {
     }
 }
 
-/// Detects a rollback in format 1, whose heartbeats do not say which store acknowledged the commit index. The leader
-/// corrects a mix-up at the next reply, so only a claim that persists shows a rollback.
+/// Detects a rollback in format 1, whose heartbeats do not say which store acknowledged the commit index. The
+/// leader corrects a mix-up at the next reply, so only a claim that persists shows a rollback.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rollback {
     /// Since when the leader has claimed that this log holds an entry that it lacks.

@@ -70,7 +70,8 @@ impl Applying {
         self.restoring = None;
     }
 
-    /// The next entries to apply, up to `limit`. Two batches may be in flight, so that the state machine never idles.
+    /// The next entries to apply, up to `limit`. Two batches may be in flight, so that the state machine
+    /// never idles.
     pub(crate) fn next_batch(&mut self, state: &mut State, limit: Option<Index>) -> Option<Vec<Committed>> {
         let log = &state.log;
         // A database must not get ahead of the log, so that one that is can be refused as foreign.

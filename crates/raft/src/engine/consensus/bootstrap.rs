@@ -14,14 +14,15 @@ use crate::types::error::Misconfiguration;
 use crate::types::identity::{Identity, Instance};
 use crate::types::membership::{Configuration, Goal};
 
-/// Whether this node may take part in forming a cluster: it is empty, has initial members, and has seen no cluster.
+/// Whether this node may take part in forming a cluster: it is empty, has initial members, and has seen no
+/// cluster.
 pub(crate) fn is_allowed(state: &State) -> bool {
     let configured = state.config.bootstrap.is_some() && state.config.format_version >= 2;
     configured && state.log.last() == 0 && !state.identity().joining
 }
 
-/// With a seed: whether this node starts the first election. That needs all votes, so two candidates would both lose. The group's ID
-/// chooses among the initial members, which spreads the leaders of several groups.
+/// With a seed: whether this node starts the first election. That needs all votes, so two candidates would
+/// both lose. The group's ID chooses among the initial members, which spreads the leaders of several groups.
 pub(super) fn is_first_candidate(state: &State) -> bool {
     if state.config.seed.is_none() || state.term() > 0 || !is_allowed(state) {
         return false;
@@ -86,7 +87,8 @@ fn agrees(state: &State, node: NodeId) -> bool {
         .is_some_and(|hello| !hello.joining && hello.bootstrap == state.config.initial_members())
 }
 
-/// Appends the first entry, as the winner of the first election. Returns false if the config names no initial members.
+/// Appends the first entry, as the winner of the first election. Returns false if the config names no initial
+/// members.
 pub(super) fn form_cluster(state: &mut State, hooks: &impl Hooks, votes: &BTreeMap<NodeId, StoreId>) -> bool {
     let Some(mut first) = state.config.bootstrap.as_ref().map(Configuration::of_voters) else { return false };
     if let Some(seed) = &state.config.seed {

@@ -1,16 +1,18 @@
 //! Leader election (Raft, section 5.2), with PreVote and CheckQuorum (Ongaro's thesis, chapters 6 and 9).
 //!
-//! 1. A follower that hears no leader for a random election timeout asks the voters whether they would elect it (PreVote). That
-//!    changes no term, so a node that is cut off disturbs nothing when it returns.
-//! 2. If a majority would, it becomes a candidate: it enters the next term, votes for itself and requests votes.
-//! 3. A node gives one vote in a term, and only to a candidate whose log is at least as up to date as its own (section 5.4.1). So a
-//!    term has at most one leader, and that leader has all committed entries. A vote is durable before it is sent.
-//! 4. A candidate with the votes of a majority leads. If the votes are split, the random timeouts let one candidate start first in a
-//!    later term.
+//! 1. A follower that hears no leader for a random election timeout asks the voters whether they would elect
+//!    it (PreVote). That changes no term, so a node that is cut off disturbs nothing when it returns.
+//! 2. If a majority would, it becomes a candidate: it enters the next term, votes for itself and requests
+//!    votes.
+//! 3. A node gives one vote in a term, and only to a candidate whose log is at least as up to date as its own
+//!    (section 5.4.1). So a term has at most one leader, and that leader has all committed entries. A vote is
+//!    durable before it is sent.
+//! 4. A candidate with the votes of a majority leads. If the votes are split, the random timeouts let one
+//!    candidate start first in a later term.
 //! 5. A leader that no longer hears from a majority steps down (CheckQuorum).
 //!
-//! [`Election`] runs the timers and counts the votes. A change of term, leader or role concerns the other parts too,
-//! so it only reports that one is due, and [`transitions`](super::transitions) makes it.
+//! [`Election`] runs the timers and counts the votes. A change of term, leader or role concerns the other
+//! parts too, so it only reports that one is due, and [`transitions`](super::transitions) makes it.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -66,23 +68,26 @@ pub(crate) struct VoteRequest {
     pub(crate) store: StoreId,
     /// The last entry of the candidate's log.
     pub(crate) last: EntryId,
-    /// Whether this node may vote for the candidate at all. It is always true in wire format 2. In format 1, this node must be a
-    /// voter, and the candidate must not have changed its store.
+    /// Whether this node may vote for the candidate at all. It is always true in wire format 2. In format 1,
+    /// this node must be a voter, and the candidate must not have changed its store.
     pub(crate) is_admitted: bool,
-    /// Whether an admitted candidate is known to have the same store as in its earlier requests. Only format 1 checks that.
+    /// Whether an admitted candidate is known to have the same store as in its earlier requests. Only format
+    /// 1 checks that.
     pub(crate) has_known_store: bool,
 }
 
 impl VoteRequest {
     /// Whether the candidate's log is at least as up to date as this node's (Raft, section 5.4.1).
     ///
-    /// Entry IDs are ordered by term and then by index: the later last term wins, and the longer log breaks a tie. A committed
-    /// entry is on a majority, so a candidate that passes this test on a majority has all committed entries.
+    /// Entry IDs are ordered by term and then by index: the later last term wins, and the longer log breaks a
+    /// tie. A committed entry is on a majority, so a candidate that passes this test on a majority has all
+    /// committed entries.
     fn is_up_to_date(&self, state: &State) -> bool {
         self.last >= state.log.last_id()
     }
 
-    /// The conditions that the paper lacks: the checks of format 1, and agreement on the members of a new cluster.
+    /// The conditions that the paper lacks: the checks of format 1, and agreement on the members of a new
+    /// cluster.
     fn is_eligible(&self, state: &State) -> bool {
         self.is_admitted && bootstrap::may_vote(state, self.candidate, self.last)
     }
@@ -118,7 +123,8 @@ impl Election {
         self.deadline = random_deadline(state);
     }
 
-    /// A seed has given this empty node another list. One node campaigns at once, and the others leave it an election timeout.
+    /// A seed has given this empty node another list. One node campaigns at once, and the others leave it an
+    /// election timeout.
     #[cfg(feature = "driver")]
     pub(crate) fn initial_members_changed(&mut self, state: &mut State) {
         self.deadline = if campaigns_at_once(state) { state.now } else { random_deadline(state) };
@@ -139,7 +145,8 @@ impl Election {
         self.grant.extend(state, requested_ms)
     }
 
-    /// Restarts the expired election timer. Returns false if the node must first wait for its lease grant to end.
+    /// Restarts the expired election timer. Returns false if the node must first wait for its lease grant to
+    /// end.
     pub(super) fn time_out(&mut self, state: &mut State) -> bool {
         if let Some(until) = self.grant.in_force_until(state.now) {
             let spread = state.config.election_timeout_max - state.config.election_timeout_min;
@@ -204,7 +211,8 @@ impl Election {
         peers
     }
 
-    /// Whether the votes so far are a quorum. In a joint configuration, that takes a majority of both sets of voters.
+    /// Whether the votes so far are a quorum. In a joint configuration, that takes a majority of both sets of
+    /// voters.
     fn has_won(&self, state: &State) -> bool {
         // An empty log has no configuration, and so no majority to count.
         if state.log.last() == 0 {
@@ -229,7 +237,8 @@ impl Election {
         is_removed || (self.protects_leader(state) && !transfer)
     }
 
-    /// Answers whether a vote would be granted. It resets no timer, so a node that keeps asking delays no election.
+    /// Answers whether a vote would be granted. It resets no timer, so a node that keeps asking delays no
+    /// election.
     ///
     /// `round` is the term that the candidate would enter.
     pub(super) fn pre_vote_requested(&self, state: &mut State, request: VoteRequest, round: Term) {
@@ -242,16 +251,17 @@ impl Election {
         state.send_after_hard_state(request.candidate, Payload::PreVoteReply { round, granted });
     }
 
-    /// The vote rule (Raft, figure 2, RequestVote): a node votes for at most one candidate in a term, and only for one whose log is
-    /// at least as up to date as its own.
+    /// The vote rule (Raft, figure 2, RequestVote): a node votes for at most one candidate in a term, and
+    /// only for one whose log is at least as up to date as its own.
     ///
-    /// The caller has checked that the request is of the current term. It sends the returned answer once the vote is durable.
-    /// A node that knows this term's leader refuses, because the election is over.
+    /// The caller has checked that the request is of the current term. It sends the returned answer once the
+    /// vote is durable. A node that knows this term's leader refuses, because the election is over.
     ///
-    /// A change to the rule may also concern [`ignores`](Self::ignores), which drops some requests before they get here, and
-    /// [`pre_vote_requested`](Self::pre_vote_requested), which predicts this answer.
+    /// A change to the rule may also concern [`ignores`](Self::ignores), which drops some requests before
+    /// they get here, and [`pre_vote_requested`](Self::pre_vote_requested), which predicts this answer.
     pub(super) fn vote_requested(&mut self, state: &mut State, request: VoteRequest) -> bool {
-        // A repeated request is granted again, but the stored vote names only a node, which may be asking from another disk.
+        // A repeated request is granted again, but the stored vote names only a node, which may be asking
+        // from another disk.
         let is_free =
             state.hard().vote.is_none_or(|vote| vote == request.candidate && request.has_known_store);
         let is_up_to_date = request.is_up_to_date(state);
@@ -261,7 +271,8 @@ impl Election {
                 state.vote_for(request.candidate);
             }
             self.has_formed_cluster |= request.last.index == 0;
-            // The candidate gets time to win. A refusal leaves the timer alone, so that a node with a better log still campaigns.
+            // The candidate gets time to win. A refusal leaves the timer alone, so that a node with a better
+            // log still campaigns.
             self.reset_timer(state);
         }
         granted
@@ -320,8 +331,8 @@ impl Election {
         self.quorum_deadline = state.now + state.config.election_timeout_max;
     }
 
-    /// Returns whether the leader must step down: a quorum is silent, or its own disk has stalled. A leader that
-    /// cannot write still sends heartbeats, which would prevent the election of one that can.
+    /// Returns whether the leader must step down: a quorum is silent, or its own disk has stalled. A leader
+    /// that cannot write still sends heartbeats, which would prevent the election of one that can.
     pub(super) fn must_step_down(&mut self, state: &State) -> bool {
         self.schedule_quorum_check(state);
         let stable = state.log.stable();
@@ -343,7 +354,8 @@ impl Election {
     }
 }
 
-/// Whether this node was chosen to lead a group that has just been created, and so waits for no election timeout.
+/// Whether this node was chosen to lead a group that has just been created, and so waits for no election
+/// timeout.
 fn campaigns_at_once(state: &State) -> bool {
     let config = &state.config;
     let is_chosen = config.campaigns_first
@@ -359,8 +371,8 @@ fn random_deadline(state: &mut State) -> Time {
 
 /// Whether this node has a vote, or may form the cluster.
 ///
-/// A voter whose removal is not committed campaigns too, because it may hold the only log that can win (Ongaro's thesis,
-/// section 4.2.2).
+/// A voter whose removal is not committed campaigns too, because it may hold the only log that can win
+/// (Ongaro's thesis, section 4.2.2).
 fn can_be_elected(state: &State) -> bool {
     let log = &state.log;
     let latest = state.configuration();

@@ -1,4 +1,5 @@
-//! All that Raft's rules know of the operational parts: the questions that they ask, and the changes that they announce.
+//! All that Raft's rules know of the operational parts: the questions that they ask, and the changes that
+//! they announce.
 
 use std::collections::BTreeMap;
 

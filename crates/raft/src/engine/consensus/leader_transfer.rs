@@ -3,9 +3,9 @@
 //! The leader first has followers stop forwarding, and commits what it has. So the change of term finds no
 //! proposal in flight, and none ends with an unknown outcome.
 //!
-//! Voters ignore their lease grants in the target's election, and the order to start it may arrive at any later
-//! time. So the order names the last entry, and the leader holds no lease until it commits a later one. From
-//! then on the target either ignores the order or has too short a log to win.
+//! Voters ignore their lease grants in the target's election, and the order to start it may arrive at any
+//! later time. So the order names the last entry, and the leader holds no lease until it commits a later one.
+//! From then on the target either ignores the order or has too short a log to win.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,8 @@ pub(crate) struct LeaderTransfer {
     attempt: Option<Attempt>,
     /// The earliest start of another attempt after one has failed.
     next_attempt: Time,
-    /// Whether the leader must stay, because the others are being given its state. It still hands over when it shuts down.
+    /// Whether the leader must stay, because the others are being given its state. It still hands over when
+    /// it shuts down.
     pub(crate) is_held: bool,
 }
 
@@ -58,7 +59,8 @@ impl LeaderTransfer {
         }
     }
 
-    /// Begins a transfer, unless the leader must stay. A target that may stop is refused, because it would hand the leadership back.
+    /// Begins a transfer, unless the leader must stay. A target that may stop is refused, because it would
+    /// hand the leadership back.
     pub(crate) fn begin(&mut self, state: &mut State, target: NodeId) {
         let peer = state.leadership().and_then(|leadership| leadership.peer(target));
         if !self.is_held && peer.is_some_and(|peer| !peer.is_absent(state)) {

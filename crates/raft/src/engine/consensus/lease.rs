@@ -14,7 +14,8 @@ use super::state::State;
 use crate::types::config::Config;
 use crate::types::identity::Identity;
 
-/// The leases that this node has granted. Until they end it votes and campaigns only in a leadership transfer.
+/// The leases that this node has granted. Until they end it votes and campaigns only in a leadership
+/// transfer.
 #[derive(Clone, Debug)]
 pub(crate) struct Grant {
     until: Time,

@@ -1,15 +1,16 @@
 //! Membership changes by joint consensus (Raft, section 6).
 //!
-//! A configuration is an entry in the log. A node uses the newest one that it has, committed or not. A change takes these steps,
-//! and the leader appends each only after the one before is committed:
+//! A configuration is an entry in the log. A node uses the newest one that it has, committed or not. A change
+//! takes these steps, and the leader appends each only after the one before is committed:
 //!
-//! 1. The leader records the members' new goals. The voters stay the same, and a new member catches up without a vote
-//!    (Ongaro's thesis, section 4.2.1).
-//! 2. The leader appends a joint configuration, in which a decision needs a majority of the old voters and one of the new.
+//! 1. The leader records the members' new goals. The voters stay the same, and a new member catches up
+//!    without a vote (Ongaro's thesis, section 4.2.1).
+//! 2. The leader appends a joint configuration, in which a decision needs a majority of the old voters and
+//!    one of the new.
 //! 3. The leader appends the configuration that has only the new voters.
 //!
-//! The goals are in the log, so a new leader finishes its predecessor's change. [`Report::next_configuration`] plans each step,
-//! and [`Configuration::has_quorum`] counts the majorities.
+//! The goals are in the log, so a new leader finishes its predecessor's change.
+//! [`Report::next_configuration`] plans each step, and [`Configuration::has_quorum`] counts the majorities.
 
 use quorate_core::NodeId;
 
@@ -21,8 +22,8 @@ use crate::types::membership::{Configuration, Report};
 
 /// Whether this node may append a configuration.
 ///
-/// A leader makes one change at a time, and none before an entry of its own term is committed: until then an earlier leader's
-/// uncommitted configuration could still win.
+/// A leader makes one change at a time, and none before an entry of its own term is committed: until then an
+/// earlier leader's uncommitted configuration could still win.
 pub(crate) fn may_reconfigure(state: &State, transfer: &LeaderTransfer) -> bool {
     state.leadership().is_some_and(|leadership| leadership.has_committed_in_term(state))
         && state.configuration().version <= state.log.commit()
@@ -55,7 +56,8 @@ pub(crate) fn has_work(state: &State) -> bool {
         || leadership.peers().iter().any(awaits_vote_on_new_disk)
 }
 
-/// Appends the next configuration on the way to the members' goals, if the members are ready. Returns whether it has.
+/// Appends the next configuration on the way to the members' goals, if the members are ready. Returns whether
+/// it has.
 ///
 /// Call it only if [`may_reconfigure`] holds.
 pub(crate) fn take_next_step(state: &mut State, hooks: &impl Hooks, report: &Report) -> bool {
@@ -97,7 +99,8 @@ pub(crate) fn append_configuration(state: &mut State, mut next: Configuration) {
     }
 }
 
-/// At each quorum check: drops the removed peers, and raises the index that a peer needs to count as caught up.
+/// At each quorum check: drops the removed peers, and raises the index that a peer needs to count as caught
+/// up.
 pub(super) fn review_peers(state: &mut State, hooks: &mut impl Hooks) {
     let members = state.peers();
     let commit = state.log.commit();

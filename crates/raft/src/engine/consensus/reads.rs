@@ -1,8 +1,9 @@
 //! Reads without a log entry. Each finds an index, and runs once that index is applied.
 //!
 //! For a linearizable read, the leader notes its commit index and has a quorum confirm that it still leads
-//! (ReadIndex; Ongaro's thesis, section 6.4). A follower asks its leader for the index. One round is in flight
-//! at a time, and later reads share the next. A lease replaces the round. A token brings its own index.
+//! (ReadIndex; Ongaro's thesis, section 6.4). A follower asks its leader for the index. One round is in
+//! flight at a time, and later reads share the next. A lease replaces the round. A token brings its own
+//! index.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -70,7 +71,8 @@ struct Round {
 }
 
 impl Reads {
-    /// Queues the reads that were sent to the old leader again. The next request's number excludes its late answer.
+    /// Queues the reads that were sent to the old leader again. The next request's number excludes its late
+    /// answer.
     pub(super) fn leader_changed(&mut self) {
         let asked = std::mem::take(&mut self.asked);
         for read in asked.into_iter().rev() {
@@ -162,7 +164,8 @@ impl Reads {
         }
     }
 
-    /// Notes a follower's request for the next round. The round in flight may have begun before the follower's read did.
+    /// Notes a follower's request for the next round. The round in flight may have begun before the
+    /// follower's read did.
     pub(super) fn index_requested(&mut self, state: &mut State, from: NodeId, boot: BootId, sequence: u64) {
         replication::call_forwarded(state, from);
         let Some(leadership) = state.leadership() else {
@@ -202,7 +205,8 @@ impl Reads {
     /// Ends the round if a quorum has confirmed it.
     pub(super) fn finish_round(&mut self, state: &mut State) {
         let Some(leadership) = state.leadership() else { return };
-        // A quorum was still in this term after the round began, so no later leader had committed anything by then.
+        // A quorum was still in this term after the round began, so no later leader had committed anything by
+        // then.
         let confirmed = || leadership.quorum_value(state, u64::MAX, |peer| peer.round);
         let done = self.round.take_if(|round| round.number <= confirmed());
         let Some(Round { index, own, requests, .. }) = done else { return };
@@ -221,7 +225,8 @@ impl Reads {
         }
     }
 
-    /// The leader's answer counts only for the request in flight. An earlier answer could be older than the reads.
+    /// The leader's answer counts only for the request in flight. An earlier answer could be older than the
+    /// reads.
     pub(super) fn index_received(&mut self, sequence: u64, index: Index) {
         if sequence == self.sequence && self.asked_at.take().is_some() {
             let asked = std::mem::take(&mut self.asked);

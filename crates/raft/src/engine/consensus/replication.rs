@@ -1,7 +1,9 @@
-//! Log replication on the leader: heartbeats, acknowledgements and the commit index (Raft, sections 5.3 and 5.4).
+//! Log replication on the leader: heartbeats, acknowledgements and the commit index (Raft, sections 5.3 and
+//! 5.4).
 //!
-//! The leader keeps a [`Progress`] for each peer, in one of three [modes](Mode). It probes with one append at a time until it has
-//! found where the peer's log matches its own. It then pipelines appends. A peer that needs discarded entries gets a snapshot.
+//! The leader keeps a [`Progress`] for each peer, in one of three [modes](Mode). It probes with one append at
+//! a time until it has found where the peer's log matches its own. It then pipelines appends. A peer that
+//! needs discarded entries gets a snapshot.
 //!
 //! [`append`] and [`snapshot`] send, this file handles the replies, and [`follower`] is the receiving side.
 
@@ -32,7 +34,8 @@ use crate::types::entry::{EntryId, Index};
 use crate::types::envelope::Pulse;
 use crate::types::message::{Payload, SnapshotProgress};
 
-/// The leader's replication state for one term. This module also maintains the [`Leadership`] in the shared state.
+/// The leader's replication state for one term. This module also maintains the [`Leadership`] in the shared
+/// state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Replication {
     heartbeat_deadline: Time,
@@ -56,7 +59,8 @@ impl Replication {
         self.broadcast_heartbeat(state, pulse);
     }
 
-    /// Starts a heartbeat round. A reply that names the returned number, or a higher one, was sent after this call.
+    /// Starts a heartbeat round. A reply that names the returned number, or a higher one, was sent after this
+    /// call.
     pub(super) fn start_round(&mut self, state: &mut State) -> u64 {
         self.round += 1;
         let round = self.round;
@@ -83,7 +87,8 @@ impl Replication {
         }
     }
 
-    /// Resumes after a sleep that began at `since`, as if the peers that are up had been heard from meanwhile.
+    /// Resumes after a sleep that began at `since`, as if the peers that are up had been heard from
+    /// meanwhile.
     pub(crate) fn wake(&mut self, state: &mut State, since: Time, is_up: impl Fn(NodeId) -> bool) {
         let now = state.now;
         self.heartbeat_deadline = now;
@@ -98,8 +103,8 @@ impl Replication {
         self.backlog.reserve(last, bytes, priority.limit(state.config.uncommitted_bytes_max))
     }
 
-    /// Frees the entries that are both committed and durable here, so that neither the followers nor this node's
-    /// own disk can fall behind without bound.
+    /// Frees the entries that are both committed and durable here, so that neither the followers nor this
+    /// node's own disk can fall behind without bound.
     pub(super) fn release_backlog(&mut self, state: &State) {
         self.backlog.release(state.log.commit().min(state.log.stable()));
     }
@@ -139,7 +144,8 @@ impl Replication {
         }
     }
 
-    /// Records the round that a peer has confirmed, and the lease that it has granted. `last` is the end of the peer's log.
+    /// Records the round that a peer has confirmed, and the lease that it has granted. `last` is the end of
+    /// the peer's log.
     ///
     /// Returns false if the reply is invalid.
     pub(super) fn heartbeat_answered(
@@ -216,7 +222,8 @@ pub(super) fn peer_heard(state: &mut State, from: NodeId, store: StoreId, counts
     true
 }
 
-/// A peer lacks the entry at `previous`, so the leader probes further back. `hint` is the peer's last entry that could match.
+/// A peer lacks the entry at `previous`, so the leader probes further back. `hint` is the peer's last entry
+/// that could match.
 pub(super) fn append_rejected(state: &mut State, from: NodeId, previous: Index, hint: EntryId) {
     let possible = state.log.last_possible_match(hint.index, hint.term);
     let Some(peer) = peer(state, from) else { return };
@@ -242,8 +249,8 @@ pub(crate) fn call_forwarded(state: &mut State, from: NodeId) {
     }
 }
 
-/// Notes that a peer may stop, or has a stalled disk. The mark outlasts the time for which a stopped peer still counts as
-/// reachable.
+/// Notes that a peer may stop, or has a stalled disk. The mark outlasts the time for which a stopped peer
+/// still counts as reachable.
 pub(crate) fn peer_is_absent(state: &mut State, node: NodeId) {
     let until = state.now + state.config.election_timeout_max.saturating_mul(2);
     if let Some(peer) = peer(state, node) {

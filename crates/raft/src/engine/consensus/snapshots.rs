@@ -1,7 +1,7 @@
 //! Takes snapshots, compacts the log behind them, and installs those from a leader (Raft, section 7).
 //!
-//! Each node takes its own snapshots, and [`compaction`] decides when. A follower receives one in [`download`]. The leader's side of
-//! that is in [`replication`](super::replication).
+//! Each node takes its own snapshots, and [`compaction`] decides when. A follower receives one in
+//! [`download`]. The leader's side of that is in [`replication`](super::replication).
 
 pub(crate) mod compaction;
 mod download;

@@ -1,7 +1,8 @@
-//! The state that all of Raft's rules share: the term, the vote, the role, the log and the outputs (Raft, figure 2).
+//! The state that all of Raft's rules share: the term, the vote, the role, the log and the outputs (Raft,
+//! figure 2).
 //!
-//! The operational parts read it and send messages through it. Only the [`consensus`](super) module can enter a term, vote,
-//! truncate the log or install a snapshot.
+//! The operational parts read it and send messages through it. Only the [`consensus`](super) module can enter
+//! a term, vote, truncate the log or install a snapshot.
 
 mod contacts;
 mod log;
@@ -26,7 +27,8 @@ use crate::types::error::{ConfigError, Misconfiguration};
 use crate::types::identity::Identity;
 use crate::types::membership::Configuration;
 
-/// Each method that changes the hard state or the log also stages the write, so memory and storage cannot differ.
+/// Each method that changes the hard state or the log also stages the write, so memory and storage cannot
+/// differ.
 #[derive(Clone, Debug)]
 pub(crate) struct State {
     /// `currentTerm` and `votedFor` in the paper.
@@ -71,7 +73,8 @@ pub(crate) enum Role {
     Leader(Leadership),
 }
 
-/// How the driver stores snapshots and the state machine. The default is a driver that has attached no applier.
+/// How the driver stores snapshots and the state machine. The default is a driver that has attached no
+/// applier.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Driver {
     /// Whether the driver carries out [`EngineOutput::Snapshot`].
@@ -343,7 +346,8 @@ impl State {
         }
     }
 
-    /// Stores a local snapshot. The write also discards the log through `through`; follow with [`State::compact`].
+    /// Stores a local snapshot. The write also discards the log through `through`; follow with
+    /// [`State::compact`].
     pub(super) fn store_snapshot(&mut self, last: EntryId, data: Bytes, through: Index) {
         debug_assert!(through <= last.index, "only entries that the snapshot covers are discarded");
         self.log.set_snapshot(last);
@@ -356,7 +360,8 @@ impl State {
         self.event(Event::Compacted { first: self.log.first() });
     }
 
-    /// Replaces the log with a leader's snapshot. Entries after it are kept if the log contains its last entry.
+    /// Replaces the log with a leader's snapshot. Entries after it are kept if the log contains its last
+    /// entry.
     pub(super) fn install_snapshot(&mut self, snapshot: Snapshot, configuration: Configuration) {
         debug_assert!(!self.is_leader(), "a leader only appends to its log (Leader Append-Only)");
         let last = snapshot.meta.last;

@@ -1,6 +1,7 @@
 //! Changes of term, leader and role (Raft, figure 4).
 //!
-//! [`Election`](super::election::Election) decides that a change is due. The change itself concerns all parts, and is made here.
+//! [`Election`](super::election::Election) decides that a change is due. The change itself concerns all
+//! parts, and is made here.
 
 use quorate_core::NodeId;
 
@@ -39,7 +40,8 @@ impl Consensus {
         }
     }
 
-    /// Starts the election that the leader ordered when its log ended at `last` (Ongaro's thesis, section 3.10).
+    /// Starts the election that the leader ordered when its log ended at `last` (Ongaro's thesis, section
+    /// 3.10).
     pub(crate) fn timeout_now(&mut self, state: &mut State, hooks: &mut impl Hooks, last: Index) {
         // If the log has grown, the order is from a transfer that the leader has given up.
         if last == state.log.last() && state.has_vote_in(state.configuration()) {
@@ -72,7 +74,8 @@ impl Consensus {
         self.replication.elected(state);
         self.set_leader(state, hooks, Some(state.node()));
         hooks.elected(state);
-        // Entries of earlier terms are committed only together with one of this term (Raft, sections 5.4.2 and 8).
+        // Entries of earlier terms are committed only together with one of this term (Raft, sections 5.4.2
+        // and 8).
         state.append_payload(EntryPayload::Blank);
         self.replication.broadcast_heartbeat(state, Pulse::None);
     }

@@ -1,13 +1,16 @@
 //! Fences a cluster whose backup was restored under an ID that is not one of its members.
 //!
-//! This code runs in the old cluster. The restored cluster, its *successor*, may be meant to replace it, or may be a rehearsal
-//! of a restore. A node of the old cluster stops (is fenced) only if at least two of these three signs hold:
+//! This code runs in the old cluster. The restored cluster, its *successor*, may be meant to replace it, or
+//! may be a rehearsal of a restore. A node of the old cluster stops (is fenced) only if at least two of these
+//! three signs hold:
 //!
-//! * The successor's config lists this node. The successor has then listened for the old cluster, and found it not working.
+//! * The successor's config lists this node. The successor has then listened for the old cluster, and found
+//!   it not working.
 //! * This cluster was down, and has only just returned.
 //! * A voter of this cluster is missing.
 //!
-//! The decision is made soon after the first contact, so that a later failure cannot stop a cluster that ran on.
+//! The decision is made soon after the first contact, so that a later failure cannot stop a cluster that ran
+//! on.
 
 use std::time::Duration;
 
@@ -20,8 +23,8 @@ use crate::types::error::Misconfiguration;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Takeover {
-    /// Whether the whole cluster may have been down: this node started with a log, and has not found a leader that was elected
-    /// without its vote.
+    /// Whether the whole cluster may have been down: this node started with a log, and has not found a leader
+    /// that was elected without its vote.
     may_have_returned: bool,
     has_had_leader: bool,
     /// This node's term when it started.
@@ -64,7 +67,8 @@ impl Takeover {
 
     /// The non-members to send a hello to, so that an old cluster and its successor find each other.
     ///
-    /// Only two kinds of node look for the other side: the leader of a restored cluster, and a node that has just returned.
+    /// Only two kinds of node look for the other side: the leader of a restored cluster, and a node that has
+    /// just returned.
     pub(super) fn listed_strangers(&self, state: &State) -> Vec<NodeId> {
         let is_restored = !state.configuration().predecessors.is_empty() && state.is_leader();
         if !is_restored && !self.had_just_returned(state, state.now) {
@@ -74,7 +78,8 @@ impl Takeover {
         listed.chain(self.stranger).filter(|node| *node != state.node() && !state.is_member(*node)).collect()
     }
 
-    /// Notes that `found` has answered at the address of `dialled`. Returns whether `found` could belong to a successor.
+    /// Notes that `found` has answered at the address of `dialled`. Returns whether `found` could belong to a
+    /// successor.
     pub(super) fn note_stranger(&mut self, state: &State, dialled: NodeId, found: NodeId) -> bool {
         let is_relevant = found != state.node()
             && !state.is_member(found)
@@ -92,7 +97,8 @@ impl Takeover {
         let lists_this_node = hello.bootstrap.contains(&state.node());
         self.successor = Some(Successor { peer, first_heard, lists_this_node });
 
-        // The leader decides for the cluster. Another node decides only if no leader has been elected in time.
+        // The leader decides for the cluster. Another node decides only if no leader has been elected in
+        // time.
         if let Some(leadership) = state.leadership() {
             let is_silent =
                 |node: &NodeId| leadership.peer(*node).is_some_and(|peer| !peer.is_reachable(state));
@@ -107,7 +113,8 @@ impl Takeover {
         }
     }
 
-    /// Decides on a new leader, before it accepts a write. A voter is missing if this node has had no contact with it.
+    /// Decides on a new leader, before it accepts a write. A voter is missing if this node has had no contact
+    /// with it.
     pub(super) fn election_won(&self, state: &mut State) {
         let is_missing = |node: &NodeId| *node != state.node() && state.contacts.get(*node).is_none();
         let lacks_voter = state.configuration().voters.keys().any(is_missing);

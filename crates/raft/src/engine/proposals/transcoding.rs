@@ -1,4 +1,5 @@
-//! A newer node's requests to the oldest members, to [transcode](crate::engine::transcoder) its waiting proposals.
+//! A newer node's requests to the oldest members, to [transcode](crate::engine::transcoder) its waiting
+//! proposals.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -34,7 +35,8 @@ pub(super) struct Requests {
     oldest: Vec<NodeId>,
     /// In the order of their numbers.
     in_flight: VecDeque<Request>,
-    /// The requests that were given up. Their replies still count, because a slow member is late with each one.
+    /// The requests that were given up. Their replies still count, because a slow member is late with each
+    /// one.
     overdue: VecDeque<Request>,
     /// The number of the latest request.
     number: u64,
@@ -85,7 +87,8 @@ impl Requests {
         }
     }
 
-    /// Sends the proposals that are neither transcoded nor in flight, in batches. `version` is this program's.
+    /// Sends the proposals that are neither transcoded nor in flight, in batches. `version` is this
+    /// program's.
     pub(super) fn send(&mut self, state: &mut State, version: u32, waiting: &mut VecDeque<Waiting>) {
         self.oldest.retain(|member| state.is_member(*member));
         if self.oldest.is_empty() {
@@ -122,8 +125,8 @@ impl Requests {
         }
     }
 
-    /// Notes a reply. If it is the first one to its request, returns the numbers of that request's proposals, and takes the earlier
-    /// requests for lost.
+    /// Notes a reply. If it is the first one to its request, returns the numbers of that request's proposals,
+    /// and takes the earlier requests for lost.
     pub(super) fn replied(&mut self, state: &State, from: NodeId, number: u64) -> Option<Vec<u64>> {
         if !self.oldest.contains(&from) {
             return None;

@@ -1,12 +1,14 @@
 //! Limits how much of this node's proposals is on its way through the log.
 //!
-//! The log is a queue that no command can overtake, so an urgent command waits for all that is in it. The window keeps that wait short
-//! under any load: a node has at most as much in the log as it has applied of its own proposals in the last *interval*, an eighth of
-//! `proposal_timeout`. By Little's law, a command then takes about one interval, on fast and on slow machines. The other proposals
-//! wait on their node, where an urgent one passes them.
+//! The log is a queue that no command can overtake, so an urgent command waits for all that is in it. The
+//! window keeps that wait short under any load: a node has at most as much in the log as it has applied of
+//! its own proposals in the last *interval*, an eighth of `proposal_timeout`. By Little's law, a command then
+//! takes about one interval, on fast and on slow machines. The other proposals wait on their node, where an
+//! urgent one passes them.
 //!
-//! The window costs no throughput while a commit takes less than an interval, because it then grows with each applied command. It is at
-//! least 1 MiB, for a start. It is at most `inflight_bytes_max`, in case the machine suddenly slows down.
+//! The window costs no throughput while a commit takes less than an interval, because it then grows with each
+//! applied command. It is at least 1 MiB, for a start. It is at most `inflight_bytes_max`, in case the
+//! machine suddenly slows down.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -26,8 +26,8 @@ struct Request {
 }
 
 impl Confirmations {
-    /// Whether a quorum without the node has answered since its previous request, with all that was committed then. So
-    /// the first request is never confirmed.
+    /// Whether a quorum without the node has answered since its previous request, with all that was committed
+    /// then. So the first request is never confirmed.
     pub(super) fn request(
         &mut self,
         state: &State,
@@ -66,8 +66,8 @@ impl Confirmations {
         is_confirmed
     }
 
-    /// Whether half of the voters have recently asked. Groups that share their logs can then each confirm another one, so
-    /// that none is replaced.
+    /// Whether half of the voters have recently asked. Groups that share their logs can then each confirm
+    /// another one, so that none is replaced.
     pub(super) fn involve_majority(&self, state: &State) -> bool {
         let voters = &state.configuration().voters;
         2 * voters.keys().filter(|node| self.0.contains_key(node)).count() >= voters.len()

@@ -17,12 +17,14 @@ use crate::types::identity::Identity;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Quarantine {
-    /// Corruption is found again after a restart, so only other causes are also [recorded](record_quarantine).
+    /// Corruption is found again after a restart, so only other causes are also
+    /// [recorded](record_quarantine).
     is_active: bool,
-    /// While the node waits for a snapshot: the lowest index of one that it takes although its log has the entries.
+    /// While the node waits for a snapshot: the lowest index of one that it takes although its log has the
+    /// entries.
     pub(super) rebuild_from: Option<Index>,
-    /// The node serves again once it has applied this index. It is above all that it applied before, so no reader sees time
-    /// go back, and no late result of the old state is taken for one of the new.
+    /// The node serves again once it has applied this index. It is above all that it applied before, so no
+    /// reader sees time go back, and no late result of the old state is taken for one of the new.
     floor: Index,
     cause: String,
     /// The election timeouts since it last had a leader.
@@ -81,8 +83,8 @@ impl Quarantine {
         }
     }
 
-    /// The node campaigns only when no other has won for a while, because its log may be the only one that can. It then
-    /// leads until another voter has caught up.
+    /// The node campaigns only when no other has won for a while, because its log may be the only one that
+    /// can. It then leads until another voter has caught up.
     pub(super) fn may_campaign(&mut self, state: &State) -> bool {
         self.timeouts = if state.leader().is_some() { 0 } else { self.timeouts.saturating_add(1) };
         self.timeouts >= TIMEOUTS_BEFORE_CAMPAIGN

@@ -1,5 +1,5 @@
-//! A node without a usable log asks its peers for a confirmation. It gives up on evidence that none can come, or if it
-//! could not recognize such evidence.
+//! A node without a usable log asks its peers for a confirmation. It gives up on evidence that none can come,
+//! or if it could not recognize such evidence.
 
 use std::collections::BTreeMap;
 

@@ -16,8 +16,8 @@ pub(super) struct Survey {
     links: BTreeSet<(NodeId, NodeId)>,
     /// What was committed when the check began. A voter that lacks it would hold up the next writes.
     required: Index,
-    /// The index that each voter must apply to show that its state machine runs. That is the next one, if any was committed at its
-    /// first answer.
+    /// The index that each voter must apply to show that its state machine runs. That is the next one, if any
+    /// was committed at its first answer.
     to_apply: BTreeMap<NodeId, Index>,
 }
 
@@ -37,7 +37,8 @@ impl Survey {
         Self { required, ..Self::default() }
     }
 
-    /// Notes a voter's commit index before its answer. Only the first counts, or a distant voter would never reach it.
+    /// Notes a voter's commit index before its answer. Only the first counts, or a distant voter would never
+    /// reach it.
     pub(super) fn require(&mut self, node: NodeId, commit: Index, applied: Index) {
         if !matches!(self.answers.get(&node), Some(Ok(_))) {
             self.to_apply.insert(node, commit.min(applied.saturating_add(1)));
@@ -59,7 +60,8 @@ impl Survey {
         self.links.insert((from, to));
     }
 
-    /// Succeeds if a quorum is ready and fully connected. It must include the leader, unless that is this node.
+    /// Succeeds if a quorum is ready and fully connected. It must include the leader, unless that is this
+    /// node.
     pub(super) fn result(&self, state: &State) -> Result<(), String> {
         let mut ready = BTreeMap::new();
         let mut problems = Vec::new();

@@ -1,5 +1,5 @@
-//! With quarantine, a leader sends a snapshot only after a later comparison has left its state undisputed. A copy of a wrong
-//! state would count as a second witness for it, and could outvote the correct replica.
+//! With quarantine, a leader sends a snapshot only after a later comparison has left its state undisputed. A
+//! copy of a wrong state would count as a second witness for it, and could outvote the correct replica.
 
 use quorate_core::{NodeId, StoreId, Time};
 
@@ -31,7 +31,8 @@ impl Verification {
         !self.is_enforced(state) || (is_compared && !self.is_dispute_open(state) && !self.is_unmatched(state))
     }
 
-    /// Whether this node has restarted with a state that no other replica confirms. Of two voters, neither can be outvoted.
+    /// Whether this node has restarted with a state that no other replica confirms. Of two voters, neither
+    /// can be outvoted.
     pub(crate) fn is_unmatched(&self, state: &State) -> bool {
         self.has_no_match && state.configuration().voters.len() > 2
     }
@@ -47,8 +48,8 @@ impl Verification {
         state.config.quarantine && self.dissent.iter().any(still_differs)
     }
 
-    /// On a leader: whether a peer needs a snapshot that only another leader could send. That one may be unmatched too, hence the
-    /// pause.
+    /// On a leader: whether a peer needs a snapshot that only another leader could send. That one may be
+    /// unmatched too, hence the pause.
     pub(crate) fn needs_other_leader(&self, state: &State) -> bool {
         let Some(leadership) = state.leadership() else { return false };
         self.is_unmatched(state)

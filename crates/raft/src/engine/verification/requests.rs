@@ -32,8 +32,8 @@ impl Verification {
         self.startup.leader_reported();
     }
 
-    /// Asks the leader for a verdict, or compares the digest that a quorum has with its own. `applied` is `None` while the log
-    /// catches up.
+    /// Asks the leader for a verdict, or compares the digest that a quorum has with its own. `applied` is
+    /// `None` while the log catches up.
     #[cold]
     pub(crate) fn continue_start(&mut self, state: &mut State, applied: Option<Index>) {
         let is_enforced = self.is_enforced(state);
@@ -87,8 +87,8 @@ impl Verification {
         }
     }
 
-    /// On a leader: answers a node whose process gave its last digest at `index`. Digests can be slow, so it joins a round
-    /// that is running, and one that has ended answers a repeated request.
+    /// On a leader: answers a node whose process gave its last digest at `index`. Digests can be slow, so it
+    /// joins a round that is running, and one that has ended answers a repeated request.
     fn verdict_requested(&mut self, state: &mut State, node: NodeId, index: Index) {
         if !self.is_enforced(state) || !state.is_member(node) {
             return self.send(state, node, Comparison::Passed(0));

@@ -2,9 +2,11 @@
 //!
 //! The leader repeats rounds of digests, and each round decides the next step:
 //!
-//! 1. Each replica that differs writes a backup, and goes on serving. So does one that is too far behind to be compared.
-//! 2. Once all of them have one, they enter quarantine together. The chosen state is then the only one from which a node can
-//!    be rebuilt. Quarantine survives a restart, so a crash or an election no longer changes the result.
+//! 1. Each replica that differs writes a backup, and goes on serving. So does one that is too far behind to
+//!    be compared.
+//! 2. Once all of them have one, they enter quarantine together. The chosen state is then the only one from
+//!    which a node can be rebuilt. Quarantine survives a restart, so a crash or an election no longer changes
+//!    the result.
 //! 3. The resolution ends with a round in which all reachable replicas have the leader's digest.
 //!
 //! A lost message is sent again after the next round.
@@ -328,5 +330,6 @@ fn reachable_peers(state: &State) -> Vec<NodeId> {
 
 /// Limits a resolution's digests to this fraction of the state machine's time.
 const PAUSE_FACTOR: u32 = 10;
-/// A membership change goes on after its timeout, which may therefore be short. A resolution would begin again with new backups.
+/// A membership change goes on after its timeout, which may therefore be short. A resolution would begin
+/// again with new backups.
 const TIMEOUT_MIN: Duration = Duration::from_secs(60);

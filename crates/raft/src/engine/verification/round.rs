@@ -10,7 +10,8 @@ use crate::engine::consensus::State;
 use crate::types::entry::{Index, Term};
 use crate::types::envelope::Comparison;
 
-/// A [tag](digest_tag) and a hash of the state, as messages carry them. Equal states may have different hashes under different tags.
+/// A [tag](digest_tag) and a hash of the state, as messages carry them. Equal states may have different
+/// hashes under different tags.
 pub(crate) type Digest = (u32, u64);
 
 /// The application version or, for a serde state, 24 bits of a hash of its types and 8 bits of that version.
@@ -47,7 +48,8 @@ pub(super) struct Round {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
     Serve,
-    /// A quorum has this digest. The node compares its own, because the one in the round may be from its previous process.
+    /// A quorum has this digest. The node compares its own, because the one in the round may be from its
+    /// previous process.
     Compare(Digest),
     /// A voter that could decide may still be starting.
     Wait,
@@ -88,7 +90,8 @@ impl Round {
         }
     }
 
-    /// Whether all other digests differ from this node's and are of other versions, so that only a quorum could decide.
+    /// Whether all other digests differ from this node's and are of other versions, so that only a quorum
+    /// could decide.
     pub(super) fn is_unmatched(&self, state: &State, node: NodeId) -> bool {
         let Some(Some(own)) = self.digests.get(&node) else { return false };
         self.digests().count() > 1

@@ -1,4 +1,5 @@
-//! A `Node` tries its migration before it declares a newer application version, because the commit cannot be undone.
+//! A `Node` tries its migration before it declares a newer application version, because the commit cannot be
+//! undone.
 
 use super::Versions;
 use crate::engine::Event;
@@ -51,7 +52,8 @@ impl Versions {
         }
     }
 
-    /// On a leader: whether it may commit this configuration. Otherwise it first repeats a trial that has become stale.
+    /// On a leader: whether it may commit this configuration. Otherwise it first repeats a trial that has
+    /// become stale.
     pub(crate) fn may_commit(&mut self, state: &State, raised: &Configuration) -> bool {
         let is_stale = self.tries_migrations
             && raised.application_version() > state.configuration().application_version()

@@ -1,7 +1,7 @@
 //! The state machine's task. It owns the state machine, so reads need no lock.
 //!
-//! The engine queues a confirmed read behind the applies that the read must see. The task keeps that order, which is what
-//! makes the read linearizable.
+//! The engine queues a confirmed read behind the applies that the read must see. The task keeps that order,
+//! which is what makes the read linearizable.
 
 mod slow_jobs;
 
@@ -39,8 +39,8 @@ use crate::types::error::{ProposeError, ReadError};
 
 /// Runs applies, reads, snapshots and restores in the engine's order.
 ///
-/// Work that may take long moves the state machine to the blocking pool. Meanwhile the task fails the calls that
-/// reach their deadline.
+/// Work that may take long moves the state machine to the blocking pool. Meanwhile the task fails the calls
+/// that reach their deadline.
 pub(super) struct Worker {
     pub(super) origin: Origin,
     pub(super) jobs: queue::Receiver<Job>,
@@ -78,8 +78,8 @@ impl Worker {
     pub(super) async fn run(mut self, applier: Box<AnyApplier>) {
         let served = {
             let mut served = pin!(self.serve(applier));
-            // Application destructors run in many places. An uncaught panic in one would end this task silently
-            // and hang the node.
+            // Application destructors run in many places. An uncaught panic in one would end this task
+            // silently and hang the node.
             poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| served.as_mut().poll(cx))) {
                 Ok(poll) => poll,
                 Err(payload) => Poll::Ready(Err(panicked(payload.as_ref()))),
@@ -105,7 +105,8 @@ impl Worker {
                 self.poll_job(cx)
             })
             .await;
-            // If this task has not waited, the engine that the previous job woke is still waiting for this thread.
+            // If this task has not waited, the engine that the previous job woke is still waiting for this
+            // thread.
             if polls == 1 && woke_engine {
                 watchdog.release_woken_task();
             }
@@ -157,7 +158,8 @@ impl Worker {
         }
     }
 
-    /// Decides where a job runs. With a reservation it stays on this task, and otherwise it moves to the blocking pool.
+    /// Decides where a job runs. With a reservation it stays on this task, and otherwise it moves to the
+    /// blocking pool.
     fn reserve_worker(
         &self,
         job: &Job,
@@ -172,12 +174,13 @@ impl Worker {
         if may_block {
             return None;
         }
-        // Application code may run on this worker only if the runtime keeps another one free, or if it may use no pool.
+        // Application code may run on this worker only if the runtime keeps another one free, or if it may
+        // use no pool.
         watchdog.reserve().or_else(|| self.inline.then(Reservation::uncounted))
     }
 
-    /// The next job, or `None` once the queue is closed and empty. The scrub and a finished flush go first, so that a busy
-    /// queue cannot starve them.
+    /// The next job, or `None` once the queue is closed and empty. The scrub and a finished flush go first,
+    /// so that a busy queue cannot starve them.
     fn poll_job(&mut self, cx: &mut Context<'_>) -> Poll<Option<Job>> {
         if !self.is_damaged && self.scrub.as_mut().is_some_and(|scrub| scrub.poll(cx)) {
             return Poll::Ready(Some(Job::Scrub));
@@ -250,8 +253,8 @@ impl Worker {
         }
     }
 
-    /// The engine of an available node may not take a turn for the new index. Otherwise it publishes the index itself,
-    /// together with the availability that follows from it.
+    /// The engine of an available node may not take a turn for the new index. Otherwise it publishes the
+    /// index itself, together with the availability that follows from it.
     fn publish_applied(&self, index: Index) {
         if let Some(publisher) = self.publisher.upgrade() {
             publish(&publisher, |status| {
@@ -278,8 +281,8 @@ impl Worker {
         self.writers.spawn_blocking(write);
     }
 
-    /// Moves the state machine to the blocking pool for one operation, which `replies` wait for. After corruption
-    /// there is no result.
+    /// Moves the state machine to the blocking pool for one operation, which `replies` wait for. After
+    /// corruption there is no result.
     async fn run_blocking<R: Send + 'static>(
         &mut self,
         mut applier: Box<AnyApplier>,
@@ -324,7 +327,8 @@ impl Worker {
     }
 }
 
-/// The work of applying a batch. It takes the callers' slots, and collects the events that the state machine emits.
+/// The work of applying a batch. It takes the callers' slots, and collects the events that the state machine
+/// emits.
 fn applying(
     batch: Vec<Committed>,
     replies: &mut Replies,
@@ -349,7 +353,8 @@ fn answer(replies: Replies, Answers { answers, panic }: Answers) -> Result<(), S
     debug_assert_eq!(replies.len(), answers.len(), "each caller gets the answer at its own position");
     let mut failure = panic.map(StopReason::StateMachine);
     for (reply, answer) in replies.into_iter().zip(answers) {
-        // A response whose caller has left is dropped here, one at a time, because a double panic would abort the process.
+        // A response whose caller has left is dropped here, one at a time, because a double panic would abort
+        // the process.
         let send = || match reply {
             Some(reply) => reply.send(answer),
             None => drop(answer),

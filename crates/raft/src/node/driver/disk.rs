@@ -1,7 +1,8 @@
-//! Runs the engine's storage operations, with group commit: all writes that are queued together share one sync.
+//! Runs the engine's storage operations, with group commit: all writes that are queued together share one
+//! sync.
 //!
-//! Raft requires that a vote or an entry is durable before the node acknowledges it. So `Input::Persisted` and a
-//! follower's acknowledgement both wait for that sync.
+//! Raft requires that a vote or an entry is durable before the node acknowledges it. So `Input::Persisted`
+//! and a follower's acknowledgement both wait for that sync.
 
 use std::sync::{Arc, Weak};
 

@@ -10,8 +10,8 @@ use crate::types::identity::Instance;
 
 /// Backs up a state that a majority contradicts, unless an earlier process has done so.
 ///
-/// A failure to write to the state machine's own path stops the node. The log's directory takes only a state that is in memory,
-/// and a failure there is reported but does not hold up the repair.
+/// A failure to write to the state machine's own path stops the node. The log's directory takes only a state
+/// that is in memory, and a failure there is reported but does not hold up the repair.
 pub(super) fn back_up_contradicted(
     applier: &mut AnyApplier,
     lineage: &[Instance],
@@ -27,7 +27,8 @@ pub(super) fn back_up_contradicted(
     Ok(Some(describe(applier, backup)))
 }
 
-/// Backs up a state that an operator has decided against. The node is not rebuilt after a failure, and so runs on.
+/// Backs up a state that an operator has decided against. The node is not rebuilt after a failure, and so
+/// runs on.
 ///
 /// Returns the inputs that report the result.
 pub(super) fn back_up_overruled(

@@ -13,7 +13,8 @@ use crate::types::error::Misconfiguration;
 pub(super) struct Policy {
     /// Whether corruption quarantines the node. Otherwise it stops the node.
     pub(super) quarantines: bool,
-    /// Whether the database has been at its path before, so that a missing one is damage and not a wrong path.
+    /// Whether the database has been at its path before, so that a missing one is damage and not a wrong
+    /// path.
     pub(super) has_known_path: bool,
 }
 
@@ -39,7 +40,8 @@ impl Policy {
     }
 }
 
-/// Paces the scrub of an on-disk state machine. Opening a database reads little of it, so the first pass begins at once.
+/// Paces the scrub of an on-disk state machine. Opening a database reads little of it, so the first pass
+/// begins at once.
 pub(super) struct ScrubTimer {
     timer: Pin<Box<Sleep>>,
     interval: Option<Duration>,

@@ -69,7 +69,8 @@ impl Metrics {
             }
             Event::MembersChanged(members) => {
                 self.voters.set(members.voters().count() as f64);
-                // A repair replaces a disk or a member. The change is also a new entry, so the replicas are compared again.
+                // A repair replaces a disk or a member. The change is also a new entry, so the replicas are
+                // compared again.
                 self.clear_diverged();
             }
             Event::ReplicaKept { .. } => self.clear_diverged(),
@@ -111,7 +112,8 @@ impl Drop for Metrics {
 
 /// Measures how long the oldest write since the last sync waits until it is durable.
 ///
-/// Groups that share a log share its sync, so the duration of one group's `Storage::sync` would often be zero.
+/// Groups that share a log share its sync, so the duration of one group's `Storage::sync` would often be
+/// zero.
 pub(super) struct SyncTimer {
     duration: Histogram,
     since: Option<Instant>,
@@ -136,7 +138,8 @@ impl SyncTimer {
     }
 }
 
-/// A histogram has many series, and a sharded service has many groups. So those groups share their histograms.
+/// A histogram has many series, and a sharded service has many groups. So those groups share their
+/// histograms.
 fn service_labels(config: &Config) -> [(&'static str, String); 2] {
     [("node", config.node.to_string()), ("service", config.service.clone().unwrap_or_default())]
 }

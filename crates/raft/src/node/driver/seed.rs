@@ -1,8 +1,9 @@
-//! The task of a node with a [`Seed`]. It finds the other processes and reports to the leader. On the leader, it manages
-//! the members through the calls that an operator has.
+//! The task of a node with a [`Seed`]. It finds the other processes and reports to the leader. On the leader,
+//! it manages the members through the calls that an operator has.
 //!
-//! Nodes exchange an [`Introduction`] in each call. `finding` uses those to form or join a cluster, and `managing` to
-//! change the members. A member is *settled* once the autopilot has given it a vote, or has found that it needs none.
+//! Nodes exchange an [`Introduction`] in each call. `finding` uses those to form or join a cluster, and
+//! `managing` to change the members. A member is *settled* once the autopilot has given it a vote, or has
+//! found that it needs none.
 
 mod agreement;
 mod autopilot;
@@ -69,7 +70,8 @@ struct SeedState {
     disagreements: Vec<Disagreement>,
     /// The addresses at which a process has answered during the latest search, but does not run this group.
     without_group: BTreeSet<String>,
-    /// Whether this process has been ready in its final role, and cannot have lost that role while it was out of touch.
+    /// Whether this process has been ready in its final role, and cannot have lost that role while it was out
+    /// of touch.
     is_settled: bool,
     unready_since: Option<Instant>,
     /// Whether it has started or settled as a voter. That counts for as long as it has a vote.
@@ -291,14 +293,16 @@ impl Task {
         }
     }
 
-    /// An overloaded engine may refuse the request. An event is then lost, and any other request is repeated after the next search.
+    /// An overloaded engine may refuse the request. An event is then lost, and any other request is repeated
+    /// after the next search.
     fn send(&self, request: SeedRequest) {
         let _ = self.driver.send(Request::Seed(request));
     }
 }
 
 const HEARD_MAX: usize = 1024;
-/// For how many of the seed's intervals an empty node counts as waiting. It pauses for up to five between two searches.
+/// For how many of the seed's intervals an empty node counts as waiting. It pauses for up to five between two
+/// searches.
 const WAITING_INTERVALS: u32 = 15;
 /// How many of the seed's intervals pass between two searches of a leader.
 const LEADER_SEARCH: u32 = 30;

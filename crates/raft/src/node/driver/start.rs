@@ -72,7 +72,8 @@ pub(crate) fn start(
     // 1. Prepare the engine. It can still refuse the start, and nothing has to be stopped yet.
     let snapshots = prepare_engine(config, &mut core, &mut opened, &mut applier, links.as_ref())?;
 
-    // 2. Start the links, which is the last step that can fail. Messages wait in the inbox until the event loop runs.
+    // 2. Start the links, which is the last step that can fail. Messages wait in the inbox until the event
+    //    loop runs.
     let requests_max = config.proposals_max.saturating_add(config.reads_max);
     let builder = Builder::new().name(config.node).requests_max(requests_max);
     links.configure(config);

@@ -1,4 +1,5 @@
-//! For the state machine's task: reports dropped fields and a failed migration, and keeps the snapshot that had the fields.
+//! For the state machine's task: reports dropped fields and a failed migration, and keeps the snapshot that
+//! had the fields.
 
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -13,7 +14,8 @@ use crate::storage::StorageError;
 use crate::types::entry::Index;
 use crate::types::membership::Configuration;
 
-/// What an upgrade of the application has run into. Events report it too, but may come before a caller can subscribe.
+/// What an upgrade of the application has run into. Events report it too, but may come before a caller can
+/// subscribe.
 #[derive(Debug)]
 pub(crate) struct Findings(Mutex<Found>);
 
@@ -36,7 +38,8 @@ impl Found {
 }
 
 impl Findings {
-    /// Starts with the fields of the backups that earlier processes have kept. A damaged log cannot list them, and must still start.
+    /// Starts with the fields of the backups that earlier processes have kept. A damaged log cannot list
+    /// them, and must still start.
     pub(super) fn new(snapshots: &Snapshots) -> Self {
         let kept = snapshots.files().and_then(|files| files.backed_up_fields().ok());
         let mut found = Found::default();
@@ -81,7 +84,8 @@ impl Findings {
         done(Completion::Tried(result))
     }
 
-    /// Restores a snapshot. If that drops a field, even a declared one, it keeps a backup before the node can take another.
+    /// Restores a snapshot. If that drops a field, even a declared one, it keeps a backup before the node can
+    /// take another.
     pub(super) fn restore(
         &self,
         applier: &mut AnyApplier,

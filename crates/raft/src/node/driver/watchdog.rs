@@ -1,8 +1,8 @@
 //! Keeps a multi-threaded runtime responsive while the state machine blocks one of its workers.
 //!
-//! Tokio wakes a second worker only if several tasks are runnable. So the worker that runs `apply` may be the only one
-//! awake, and then none polls timers and sockets. Waking another before each batch would cost a system call. Instead,
-//! one thread for the whole process wakes one when it finds the state machine busy.
+//! Tokio wakes a second worker only if several tasks are runnable. So the worker that runs `apply` may be the
+//! only one awake, and then none polls timers and sockets. Waking another before each batch would cost a
+//! system call. Instead, one thread for the whole process wakes one when it finds the state machine busy.
 //!
 //! That needs a free worker, so the state machines of a process never occupy all the workers of a runtime.
 
@@ -42,8 +42,9 @@ impl Drop for Reservation {
     }
 }
 
-/// The workers that run application code, in all runtimes. One count is enough: it is at least each runtime's own, and the
-/// work of another runtime only sends a batch to the blocking pool. The count protects no other memory.
+/// The workers that run application code, in all runtimes. One count is enough: it is at least each runtime's
+/// own, and the work of another runtime only sends a batch to the blocking pool. The count protects no other
+/// memory.
 static RESERVED: AtomicUsize = AtomicUsize::new(0);
 
 impl Watchdog {
@@ -62,8 +63,8 @@ impl Watchdog {
         })))
     }
 
-    /// Reserves this worker for application code, unless that could leave the runtime without a free one. A runtime with
-    /// one worker has none to spare, and is not protected.
+    /// Reserves this worker for application code, unless that could leave the runtime without a free one. A
+    /// runtime with one worker has none to spare, and is not protected.
     pub(super) fn reserve(&self) -> Option<Reservation> {
         let Some(watched) = self.0.as_ref().filter(|watched| watched.workers > 1) else {
             return Some(Reservation::uncounted());
@@ -88,8 +89,8 @@ impl Watchdog {
         result
     }
 
-    /// Lets other workers steal the task that this one woke last. Tokio reserves it for this worker, until a newer
-    /// task takes its place in the LIFO slot.
+    /// Lets other workers steal the task that this one woke last. Tokio reserves it for this worker, until a
+    /// newer task takes its place in the LIFO slot.
     pub(super) fn release_woken_task(&self) {
         if let Some(watched) = &self.0 {
             watched.runtime.spawn(async {});
@@ -156,7 +157,8 @@ fn watch() {
     }
 }
 
-/// These take a few microseconds, which is longer than most batches and shorter than a trip to the blocking pool.
+/// These take a few microseconds, which is longer than most batches and shorter than a trip to the blocking
+/// pool.
 const RESERVE_ATTEMPTS: u32 = 256;
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// The thread ends after this many checks without work.

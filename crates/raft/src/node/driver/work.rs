@@ -33,7 +33,8 @@ pub(crate) struct Reply {
 }
 
 impl Reply {
-    /// Sends the result, if the caller is still waiting. The proposal must have been [released](Quota::release).
+    /// Sends the result, if the caller is still waiting. The proposal must have been
+    /// [released](Quota::release).
     pub(super) fn send(self, result: Answer<Slot>) {
         let _ = self.sender.send(result);
     }
@@ -128,7 +129,8 @@ pub(crate) enum Request {
     Seed(SeedRequest),
 }
 
-/// Writes a backup and answers its caller. It gets the cluster's lineage, and a view or the reason why there is none.
+/// Writes a backup and answers its caller. It gets the cluster's lineage, and a view or the reason why there
+/// is none.
 pub(crate) type BackupJob = Box<dyn FnOnce(Vec<Instance>, Result<SnapshotView, StopReason>) + Send>;
 
 pub(crate) type AdminReply = oneshot::Sender<Result<Members, AdminError>>;

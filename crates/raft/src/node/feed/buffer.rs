@@ -43,7 +43,8 @@ pub(crate) struct Emitted {
 }
 
 thread_local! {
-    /// The events of the batch that this thread is applying. `ApplyContext` is `Copy`, so it cannot hold them.
+    /// The events of the batch that this thread is applying. `ApplyContext` is `Copy`, so it cannot hold
+    /// them.
     static EMITTED: RefCell<Option<Emitted>> = const { RefCell::new(None) };
 }
 
@@ -122,10 +123,12 @@ struct State {
     first: Index,
     progress: Option<(Index, Bytes)>,
     is_closed: bool,
-    /// Each is sent the first index that may concern it, so other keys' events neither wake it nor cause a gap.
+    /// Each is sent the first index that may concern it, so other keys' events neither wake it nor cause a
+    /// gap.
     waiters: BTreeMap<u64, (KeySet, oneshot::Sender<Index>)>,
     last_waiter: u64,
-    /// The cost of all records so far. Each quarter of the limit ends the waits, so that subscribers' cursors stay in the buffer.
+    /// The cost of all records so far. Each quarter of the limit ends the waits, so that subscribers' cursors
+    /// stay in the buffer.
     published: u64,
 }
 

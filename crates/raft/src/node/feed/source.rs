@@ -9,7 +9,8 @@ use crate::types::entry::Index;
 use crate::types::state_machine::{ApplyContext, DiskStateMachine, OnDisk};
 use crate::types::typed;
 
-/// A state machine that emits events. Call `Self::emit` from `apply` or `migrate`, on the thread that runs it.
+/// A state machine that emits events. Call `Self::emit` from `apply` or `migrate`, on the thread that runs
+/// it.
 ///
 /// All replicas must emit the same events. Outside a node, as in a unit test, emitting does nothing.
 #[doc(alias("change data capture", "watch", "notification"))]
@@ -27,16 +28,17 @@ pub trait Source {
         emit(context, Some(Bytes::copy_from_slice(key.as_ref())), event, false);
     }
 
-    /// Notes how far the state has come, for [`Subscription::progress`](crate::feed::Subscription::progress). It wakes no
-    /// subscriber, and only the latest is kept, so replicas may emit it for different commands.
+    /// Notes how far the state has come, for [`Subscription::progress`](crate::feed::Subscription::progress).
+    /// It wakes no subscriber, and only the latest is kept, so replicas may emit it for different commands.
     ///
     /// A client of release 0.1.2 receives it as an ordinary event.
     fn emit_progress(context: &ApplyContext, event: &Self::Event) {
         emit(context, None, event, true);
     }
 
-    /// Like [`emit_keyed`](Self::emit_keyed) for each item, which is its event's index and what `describe` turns into the key
-    /// and the event. `describe` runs only if a subscriber asks, and must not panic. The items must ascend, and hold about `bytes`.
+    /// Like [`emit_keyed`](Self::emit_keyed) for each item, which is its event's index and what `describe`
+    /// turns into the key and the event. `describe` runs only if a subscriber asks, and must not panic. The
+    /// items must ascend, and hold about `bytes`.
     #[doc(hidden)]
     fn emit_on_demand<T: Send + 'static>(
         items: Vec<(Index, T)>,

@@ -1,8 +1,8 @@
-//! Coalesces the periodic heartbeats of all Raft groups in a process into one message for each peer. An empty batch still
-//! shows that the process is alive, so idle ("sleeping") groups need no heartbeats of their own.
+//! Coalesces the periodic heartbeats of all Raft groups in a process into one message for each peer. An empty
+//! batch still shows that the process is alive, so idle ("sleeping") groups need no heartbeats of their own.
 //!
-//! A batch is a tag byte and any number of records: a group (u64), a length (u32) and an envelope. An empty envelope
-//! says that the sender has stopped that group.
+//! A batch is a tag byte and any number of records: a group (u64), a length (u32) and an envelope. An empty
+//! envelope says that the sender has stopped that group.
 
 #[cfg(test)]
 mod frozen;
@@ -77,8 +77,9 @@ impl Heartbeats {
         self.lock().iter_mut().filter_map(|(node, peer)| Some((*node, peer.push(group, &[])?))).collect()
     }
 
-    /// Notes a batch from a peer, and returns whether the peer was down. An unknown peer gets batches from now on, because
-    /// its sleeping groups would otherwise never learn that this node is back with an empty disk.
+    /// Notes a batch from a peer, and returns whether the peer was down. An unknown peer gets batches from
+    /// now on, because its sleeping groups would otherwise never learn that this node is back with an empty
+    /// disk.
     pub(super) fn heard(&self, from: NodeId) -> bool {
         let mut peers = self.lock();
         let peer = peers.entry(from).or_default();

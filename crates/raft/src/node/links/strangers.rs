@@ -5,7 +5,8 @@ use std::sync::Weak;
 use quorate_core::NodeId;
 use quorate_transport::{PeerEvent, PeerEvents, Refusal, Transport};
 
-/// Calls `report` with the node that was dialled and the one that answered, if the transport has no address for that.
+/// Calls `report` with the node that was dialled and the one that answered, if the transport has no address
+/// for that.
 pub(super) async fn follow(
     transport: Weak<dyn Transport>,
     mut events: PeerEvents,

@@ -1,4 +1,5 @@
-//! Links over a `Transport`. All groups of a process share one protocol registration, and each group has a channel.
+//! Links over a `Transport`. All groups of a process share one protocol registration, and each group has a
+//! channel.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -31,8 +32,8 @@ pub const RAFT_PROTOCOL: ProtocolId = ProtocolId::new(0x0001);
 /// The protocol stays registered until all clones and all [`TransportLinks`] are dropped.
 /// [`Node::start`](crate::Node::start) uses it too, so its nodes and these groups can share a transport.
 ///
-/// Groups with [`Config::sleep_after`] share their heartbeats: each peer gets one message for all of them. That uses
-/// the `heartbeat_interval` and `election_timeout_max` of the first such group.
+/// Groups with [`Config::sleep_after`] share their heartbeats: each peer gets one message for all of them.
+/// That uses the `heartbeat_interval` and `election_timeout_max` of the first such group.
 ///
 /// `Register` is from the example on [`StateMachine`](crate::StateMachine).
 ///
@@ -158,11 +159,13 @@ struct Router {
 
 type Responder = Box<dyn Fn(NodeId, &[u8]) -> Result<Bytes, quorate_core::wire::Error> + Send + Sync>;
 
-/// The groups of each transport in this process, by its memory address. A transport takes one handler for the protocol.
+/// The groups of each transport in this process, by its memory address. A transport takes one handler for the
+/// protocol.
 static REGISTERED: Mutex<Vec<(usize, Weak<Groups>)>> = Mutex::new(Vec::new());
 
 impl TransportGroups {
-    /// Registers [`RAFT_PROTOCOL`] with the transport, or returns the groups that already use this `Arc` or a clone of it.
+    /// Registers [`RAFT_PROTOCOL`] with the transport, or returns the groups that already use this `Arc` or a
+    /// clone of it.
     ///
     /// # Errors
     ///

@@ -46,7 +46,8 @@ impl Backup {
         self.last
     }
 
-    /// The name of the service of `quorate::Cluster` whose data this is. Other backups, and those of release 0.1.3, have none.
+    /// The name of the service of `quorate::Cluster` whose data this is. Other backups, and those of release
+    /// 0.1.3, have none.
     pub fn service(&self) -> Option<&str> {
         self.service.as_deref()
     }
@@ -135,15 +136,17 @@ impl Backup {
         Ok(Self { last, lineage, service, data: reader.rest() })
     }
 
-    /// Checks a new program against real data, in a test. It restores the state into `machine`, migrates it to that
-    /// program's version, and takes it through a snapshot. Returns the result, for assertions of your own.
+    /// Checks a new program against real data, in a test. It restores the state into `machine`, migrates it
+    /// to that program's version, and takes it through a snapshot. Returns the result, for assertions of your
+    /// own.
     ///
-    /// A backup has no commands, so test those with `quorate-harness`. Give an on-disk state machine a new database.
+    /// A backup has no commands, so test those with `quorate-harness`. Give an on-disk state machine a new
+    /// database.
     ///
     /// # Errors
     ///
-    /// [`RecoveryError::Incompatible`] if a step fails or panics, or drops a field that the [`Schema`](crate::state_machine::Schema) does not declare
-    /// as removed, even a lenient one.
+    /// [`RecoveryError::Incompatible`] if a step fails or panics, or drops a field that the
+    /// [`Schema`](crate::state_machine::Schema) does not declare as removed, even a lenient one.
     #[doc(alias("dry run", "upgrade test"))]
     pub fn check<S: StateMachine>(&self, machine: S) -> Result<S, RecoveryError> {
         let rehearse = || {
@@ -176,7 +179,8 @@ impl fmt::Debug for Backup {
     }
 }
 
-/// Starts a new cluster in an empty storage, from the backup that `read` returns. Its data may be the marker of a file.
+/// Starts a new cluster in an empty storage, from the backup that `read` returns. Its data may be the marker
+/// of a file.
 pub(super) fn fill(
     mut storage: impl Storage,
     node: NodeId,
@@ -202,7 +206,8 @@ pub(super) fn fill(
     let Backup { last, lineage, data, .. } = match read(files.as_deref()) {
         Ok(backup) => backup,
         Err(error) => {
-            // The storage is still empty. If this write fails too, a node refuses to start until the restore is repeated.
+            // The storage is still empty. If this write fails too, a node refuses to start until the restore
+            // is repeated.
             let _ = record(recovered.hard_state);
             return Err(error);
         }

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use quorate_core::internal::fs::sync_directory;
 
-/// A file under a temporary name, which is removed on drop. On Unix, only its owner can read it. It is not part of the API.
+/// A file under a temporary name, which is removed on drop. On Unix, only its owner can read it. It is not
+/// part of the API.
 #[derive(Debug)]
 pub struct NewFile {
     /// The open file.

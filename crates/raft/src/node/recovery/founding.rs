@@ -1,4 +1,5 @@
-//! Starts a group from a state that all its voters already have. `quorate-sharded` splits a range in this way.
+//! Starts a group from a state that all its voters already have. `quorate-sharded` splits a range in this
+//! way.
 
 use std::collections::BTreeMap;
 
@@ -27,8 +28,8 @@ pub struct Founding {
 }
 
 impl Founding {
-    /// Gives a storage its ID before its first start, so that it keeps its vote even if it starts empty. Returns that ID, and whether
-    /// the storage has a log. The call blocks, and can be repeated.
+    /// Gives a storage its ID before its first start, so that it keeps its vote even if it starts empty.
+    /// Returns that ID, and whether the storage has a log. The call blocks, and can be repeated.
     pub fn reserve(
         mut storage: impl Storage,
         node: NodeId,
@@ -47,7 +48,8 @@ impl Founding {
         storage.sync().map(|()| (identity.store(recovered.store), has_log))
     }
 
-    /// Installs the snapshot in a reserved storage without a log, as if a leader had sent it. The call blocks, and can be repeated.
+    /// Installs the snapshot in a reserved storage without a log, as if a leader had sent it. The call
+    /// blocks, and can be repeated.
     pub fn install(self, mut storage: impl Storage) -> Result<(), StorageError> {
         let _claim = storage.claim()?;
         let recovered = storage.recover()?;

@@ -1,4 +1,5 @@
-//! What `quorate-admin` reads from a stopped node's storage and from backups. Any release may change these items.
+//! What `quorate-admin` reads from a stopped node's storage and from backups. Any release may change these
+//! items.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -69,7 +70,8 @@ impl Replica {
         let node = owner(&recovered);
         let identity = Identity::read(&recovered.hard_state).unwrap_or_default();
         let sets = [&configuration.voters, &configuration.outgoing];
-        // This node votes if a voter set binds it to this store. A wrapper may have changed the ID's upper half.
+        // This node votes if a voter set binds it to this store. A wrapper may have changed the ID's upper
+        // half.
         let bound = sets.iter().filter_map(|voters| *voters.get(node?)?);
         let mut differences = bound.map(|store| store.get() ^ identity.store(recovered.store).get());
         let tag = differences.find(|bits| *bits as u64 == 0).map(|bits| (bits >> 64) as u64);
@@ -125,7 +127,8 @@ impl Replica {
         Identity::check_owner(&self.recovered, node).map(drop)
     }
 
-    /// Checks that a database with this checkpoint and the log together hold the whole state, as a start does.
+    /// Checks that a database with this checkpoint and the log together hold the whole state, as a start
+    /// does.
     pub fn check_database(&self, checkpoint: Option<&Checkpoint>) -> Result<(), Misconfiguration> {
         let (applied, instance) = checkpoint.map_or((EntryId::ZERO, None), |it| (it.applied, it.instance));
         let own = Identity::read(&self.recovered.hard_state).and_then(|identity| identity.instance);

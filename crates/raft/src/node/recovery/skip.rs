@@ -11,11 +11,13 @@ use crate::types::identity::Identity;
 /// Takes a poison command out of a stopped node's log, and makes the node the only voter of a new cluster as
 /// [`force_recover`](super::force_recover) does. Returns the last entry of the log.
 ///
-/// Use it only if all members stop at entry `index`, and on the one with the highest [`Status::last`](crate::Status::last). All
-/// other entries stay. The other members rejoin empty, so none can apply the command. Its session is closed, so that a retry
-/// does not bring it back; the session's later commands fail too. See the [procedure](crate::manual::operations#skip-a-poison-command).
+/// Use it only if all members stop at entry `index`, and on the one with the highest
+/// [`Status::last`](crate::Status::last). All other entries stay. The other members rejoin empty, so none can
+/// apply the command. Its session is closed, so that a retry does not bring it back; the session's later
+/// commands fail too. See the [procedure](crate::manual::operations#skip-a-poison-command).
 ///
-/// The call blocks. If it is interrupted, the entries from `index` on may be gone; none of them was acknowledged.
+/// The call blocks. If it is interrupted, the entries from `index` on may be gone; none of them was
+/// acknowledged.
 ///
 /// # Errors
 ///
@@ -59,8 +61,8 @@ pub fn skip(
         .id;
     entries[0].payload = without_command(&entries[0].payload).ok_or(refused("it is not a command"))?;
 
-    // If no other log of this cluster can have the entry, the cluster instance stays. A configuration keeps only a few
-    // predecessors, so a new instance for each skip would soon lose the one that the clients know.
+    // If no other log of this cluster can have the entry, the cluster instance stays. A configuration keeps
+    // only a few predecessors, so a new instance for each skip would soon lose the one that the clients know.
     let joined = Identity::read(&recovered.hard_state).and_then(|identity| identity.instance);
     let is_alone =
         current.members.keys().eq([&node]) && (current.version < index || !current.predecessors.is_empty());

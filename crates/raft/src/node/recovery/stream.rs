@@ -45,13 +45,13 @@ impl BackupError {
 }
 
 impl Backup {
-    /// Restores a backup file as [`load`](Self::load) and [`restore`](Self::restore) do, and returns the last entry
-    /// that it includes.
+    /// Restores a backup file as [`load`](Self::load) and [`restore`](Self::restore) do, and returns the last
+    /// entry that it includes.
     ///
-    /// With a storage that has [`snapshot_files`](Storage::snapshot_files), such as `Log`, it holds about 8 MiB in
-    /// memory. The storage stays empty until the whole file is verified. If the call is interrupted, no node starts on it
-    /// until the call is repeated:
-    /// [`RecoveryError::NotEmpty`] then means that it had finished.
+    /// With a storage that has [`snapshot_files`](Storage::snapshot_files), such as `Log`, it holds about 8
+    /// MiB in memory. The storage stays empty until the whole file is verified. If the call is interrupted,
+    /// no node starts on it until the call is repeated: [`RecoveryError::NotEmpty`] then means that it had
+    /// finished.
     ///
     /// # Errors
     ///

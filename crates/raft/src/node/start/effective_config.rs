@@ -1,4 +1,5 @@
-//! Derives the config that a node runs with from the user's. A start changes the user's settings nowhere else.
+//! Derives the config that a node runs with from the user's. A start changes the user's settings nowhere
+//! else.
 
 use quorate_driver::simulation;
 
@@ -60,7 +61,8 @@ fn lower_size_limits(
     Ok(())
 }
 
-/// Stays in format 1 if the storage cannot hold a configuration of format 2, or the links cannot carry its messages.
+/// Stays in format 1 if the storage cannot hold a configuration of format 2, or the links cannot carry its
+/// messages.
 fn choose_format(config: &mut Config, links: &dyn Links) {
     if let Some(first) = &config.bootstrap {
         let addresses: usize = config.addresses.values().map(String::len).sum();

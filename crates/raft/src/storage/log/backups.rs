@@ -12,7 +12,8 @@ use crate::types::entry::Index;
 
 /// Stores the backup of a snapshot from which `fields` are dropped, and returns the file's name.
 ///
-/// At the limit for the same fields, it replaces the newest backup, because only the oldest may still have their data.
+/// At the limit for the same fields, it replaces the newest backup, because only the oldest may still have
+/// their data.
 pub(super) fn keep(
     disk: &impl Disk,
     group: u64,
@@ -40,7 +41,8 @@ pub(super) fn keep(
     disk.sync_directory().map(|()| name(index))
 }
 
-/// Replaces and removes no backup. Each holds a state that exists nowhere else, so at the limit it fails instead.
+/// Replaces and removes no backup. Each holds a state that exists nowhere else, so at the limit it fails
+/// instead.
 pub(super) fn keep_diverged(
     disk: &impl Disk,
     group: u64,

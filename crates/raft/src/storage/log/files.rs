@@ -1,4 +1,5 @@
-//! The atomically replaced files beside the WAL, which hold the parts of snapshots. `quorate-wal` calls them sealed.
+//! The atomically replaced files beside the WAL, which hold the parts of snapshots. `quorate-wal` calls them
+//! sealed.
 
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
@@ -14,8 +15,8 @@ use crate::types::entry::Index;
 
 /// The sealed files of the current WAL, or the reason why there is none.
 ///
-/// Each call holds the outer lock, so that none writes while the files are set aside. It works on a clone from the inner
-/// one, because a disk need not be `Sync`.
+/// Each call holds the outer lock, so that none writes while the files are set aside. It works on a clone
+/// from the inner one, because a disk need not be `Sync`.
 pub(super) struct CurrentFiles<D: Disk>(RwLock<Mutex<Result<Sealed<D>, StorageError>>>);
 
 impl<D: Disk> CurrentFiles<D> {

@@ -1,6 +1,7 @@
 //! Replaces a corrupt WAL with an empty one of the same node and cluster, and keeps its files.
 //!
-//! The intent is durable before the first file moves, so a crash resumes the replacement and never leads to a bootstrap.
+//! The intent is durable before the first file moves, so a crash resumes the replacement and never leads to a
+//! bootstrap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -51,7 +52,8 @@ impl<D: Disk> Healer<D> {
         }
         let mut wal = Wal::with_disk(self.disk.clone(), self.config.clone()).map_err(opening)?;
         for (&group, identity) in self.groups() {
-            // In a replacement, each group gets a new store ID. The old store's votes are lost, so the node must not vote as it.
+            // In a replacement, each group gets a new store ID. The old store's votes are lost, so the node
+            // must not vote as it.
             if setting_aside.is_some() && wal.state(StreamId::new(group)).is_none() {
                 let hard = identity.replacement(self.disk.random().map_err(io_failed)? as u64);
                 let state = encode_state(&hard, EntryId::ZERO);
@@ -66,8 +68,8 @@ impl<D: Disk> Healer<D> {
         self.refresh().map(|()| wal)
     }
 
-    /// Adds the groups that a corrupt WAL still names, for one that was last opened without healing. Returns whether each
-    /// group has a cluster to ask.
+    /// Adds the groups that a corrupt WAL still names, for one that was last opened without healing. Returns
+    /// whether each group has a cluster to ask.
     pub(super) fn salvage_identities(&mut self) -> Result<bool, StorageError> {
         let salvage = match Salvage::scan(&self.disk) {
             Err(error) if error.is_corruption() => None,

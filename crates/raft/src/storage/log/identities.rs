@@ -1,8 +1,9 @@
 //! The file `raft-identity`, which says whose log a directory holds when the log itself cannot.
 //!
-//! It has a version (u8, 2), the number under which files are being set aside or zero (u32), the groups, and a CRC-32C.
-//! A group is its ID, node, cluster instance or zero, number of voters (u64 each) and the voters. A voter is its ID, the
-//! length of its address (u64 each) and that address; in version 1, only its ID. Integers are little-endian.
+//! It has a version (u8, 2), the number under which files are being set aside or zero (u32), the groups, and
+//! a CRC-32C. A group is its ID, node, cluster instance or zero, number of voters (u64 each) and the voters.
+//! A voter is its ID, the length of its address (u64 each) and that address; in version 1, only its ID.
+//! Integers are little-endian.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,7 +20,8 @@ pub(super) struct Identities {
     pub(super) setting_aside: Option<u32>,
     /// The groups that have something to lose. One without an instance can get no leader's confirmation.
     pub(super) groups: BTreeMap<u64, Identity>,
-    /// The last voters of those groups, by which a node without its log recognizes a lost majority. No list is empty.
+    /// The last voters of those groups, by which a node without its log recognizes a lost majority. No list
+    /// is empty.
     pub(super) voters: BTreeMap<u64, VoterAddresses>,
 }
 

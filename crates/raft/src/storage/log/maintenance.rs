@@ -124,8 +124,8 @@ impl<D: Disk> Work<D> {
         self.device.damage().or_else(|| self.scrubbed.clone())
     }
 
-    /// Without the marker, damage to the last write would look like a torn write after a crash. A damaged segment is
-    /// retired here, once its entries are discarded.
+    /// Without the marker, damage to the last write would look like a torn write after a crash. A damaged
+    /// segment is retired here, once its entries are discarded.
     fn mark_if_idle(&mut self) {
         if let Ok(Ok(wal)) = self.device.wal.try_lock().as_deref_mut() {
             if std::mem::replace(&mut self.written, wal.written()) == wal.written() {
@@ -136,13 +136,15 @@ impl<D: Disk> Work<D> {
         }
     }
 
-    /// Gives back the space that a burst has taken. A busy log is short after each compaction, and must not shrink each time.
+    /// Gives back the space that a burst has taken. A busy log is short after each compaction, and must not
+    /// shrink each time.
     fn shrink_if_oversized(&mut self) {
         if let Ok(Ok(wal)) = self.device.wal.try_lock().as_deref_mut() {
             if !wal.can_shrink() {
                 self.oversized_since = None;
             } else if self.now - *self.oversized_since.get_or_insert(self.now) >= SHRINK_AFTER {
-                // A failure stops the WAL, which the next check reports. On a full disk, the large files stay.
+                // A failure stops the WAL, which the next check reports. On a full disk, the large files
+                // stay.
                 let _ = wal.maintain();
             }
         }
@@ -196,8 +198,8 @@ impl<D: Disk> Work<D> {
 
     /// Replaces a corrupt WAL in two steps, and returns whether the log is sound.
     ///
-    /// Once each group has a quorum without the log, no acknowledged write depends on it, and it fails all calls. Once each
-    /// group's node has also stopped using it, its files are set aside.
+    /// Once each group has a quorum without the log, no acknowledged write depends on it, and it fails all
+    /// calls. Once each group's node has also stopped using it, its files are set aside.
     fn replace_if_confirmed(&mut self) -> Result<bool, StorageError> {
         let checked = self.check();
         let (Some(cause), Some(healer)) = (self.damage(), &self.device.healer) else {

@@ -1,7 +1,8 @@
-//! Keeps a node from starting empty after a restore that was interrupted, or that went to the wrong one of `data` and `data/log`.
+//! Keeps a node from starting empty after a restore that was interrupted, or that went to the wrong one of
+//! `data` and `data/log`.
 //!
-//! `quorate-admin restore` creates the empty file `raft-restoring-GROUP` in the log's directory, and renames it to
-//! `raft-restored` at the end. The first open removes that.
+//! `quorate-admin restore` creates the empty file `raft-restoring-GROUP` in the log's directory, and renames
+//! it to `raft-restored` at the end. The first open removes that.
 
 use std::fs;
 use std::path::{Path, PathBuf};

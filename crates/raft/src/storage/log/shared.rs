@@ -1,4 +1,5 @@
-//! What the groups of one log share: the WAL, its maintenance, and the record of which handle owns each group.
+//! What the groups of one log share: the WAL, its maintenance, and the record of which handle owns each
+//! group.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -25,7 +26,8 @@ pub(super) struct Device<D: Disk> {
     pub(super) files: Arc<CurrentFiles<D>>,
     /// In a log that heals: corruption that has failed a call.
     damage: Mutex<Option<String>>,
-    /// Whether a WAL that replaces this one also grows its segments on demand. It is used under the WAL's lock.
+    /// Whether a WAL that replaces this one also grows its segments on demand. It is used under the WAL's
+    /// lock.
     grows_segments: AtomicBool,
 }
 
@@ -102,7 +104,8 @@ pub(super) struct Shared<D: Disk> {
 }
 
 impl<D: Disk> Shared<D> {
-    /// A disk that is not `concurrent` gets background work only if it heals. Otherwise its operations keep their order.
+    /// A disk that is not `concurrent` gets background work only if it heals. Otherwise its operations keep
+    /// their order.
     pub(super) fn new(device: Device<D>, concurrent: bool) -> Self {
         let device = Arc::new(device);
         let maintainer = Arc::new(Maintainer::new(Arc::clone(&device)));

@@ -18,7 +18,8 @@ pub(super) struct Limits {
     pub(super) entry_bytes_max: usize,
     /// The most bytes to buffer before writing.
     stage_bytes_max: usize,
-    /// The most bytes to leave in the buffer. The rest must fit the states and removals of any group's next call.
+    /// The most bytes to leave in the buffer. The rest must fit the states and removals of any group's next
+    /// call.
     pub(super) deferred_bytes_max: usize,
 }
 

@@ -11,7 +11,8 @@ pub enum AdminError {
     /// No leader was ready within `proposal_timeout`.
     #[error("not done: no leader was ready in time; check that a majority of the voters is running")]
     NoLeader,
-    /// The node has no leader for a reason that needs an operator, or a new member belongs to another cluster.
+    /// The node has no leader for a reason that needs an operator, or a new member belongs to another
+    /// cluster.
     #[error("not done: {0}")]
     Misconfigured(#[source] Misconfiguration),
     /// The cluster still uses format 1.
@@ -92,7 +93,8 @@ pub enum AdminError {
     /// The node stopped during the call.
     #[error("outcome unknown: the node stopped during the call; check the member list on another member")]
     Stopped,
-    /// A new member runs an older [application version](crate::StateMachine::application_version) than the cluster.
+    /// A new member runs an older [application version](crate::StateMachine::application_version) than the
+    /// cluster.
     #[error(
         "not done: node {node} has application version {version}, but the cluster needs {required}; upgrade it first"
     )]
@@ -129,7 +131,8 @@ pub enum AdminError {
          `divergence_check_interval` and format 2.1"
     )]
     NotCompared,
-    /// The replica that was to be kept is quarantined, or was rebuilt while the call waited for the leadership.
+    /// The replica that was to be kept is quarantined, or was rebuilt while the call waited for the
+    /// leadership.
     #[error(
         "not done: this node is quarantined or was just rebuilt, so its state cannot be kept; choose another replica"
     )]
@@ -163,7 +166,8 @@ impl AdminError {
     }
 }
 
-/// An entry of a member list that cannot work: the transport cannot use its address, or its ID already has another.
+/// An entry of a member list that cannot work: the transport cannot use its address, or its ID already has
+/// another.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("node {node} cannot be reached at {address:?}: {reason}")]
 #[non_exhaustive]

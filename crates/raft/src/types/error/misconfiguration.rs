@@ -29,7 +29,8 @@ pub enum Misconfiguration {
         /// The peer.
         peer: NodeId,
     },
-    /// Another cluster has taken the place of this storage's cluster, usually by a restore or forced recovery.
+    /// Another cluster has taken the place of this storage's cluster, usually by a restore or forced
+    /// recovery.
     #[error(
         "another cluster has replaced this node's cluster; if that is a mistake, stop the other one and use \
          forced recovery here; otherwise move this directory away, start empty and add the node"
@@ -123,8 +124,8 @@ pub enum Misconfiguration {
         "this log was restored from a backup, but the state machine's database has data; start with a new one"
     )]
     RestoreOverStateMachine,
-    /// The cluster has committed a newer [application version](crate::StateMachine::application_version) than this
-    /// program's.
+    /// The cluster has committed a newer [application version](crate::StateMachine::application_version) than
+    /// this program's.
     #[error(
         "this program has application version {own}, but the cluster needs {cluster}; run the newer program"
     )]

@@ -1,5 +1,5 @@
-//! An operator's request to change the members. It only records each node's goal in the configuration, and `plan` then
-//! moves the voters towards those goals.
+//! An operator's request to change the members. It only records each node's goal in the configuration, and
+//! `plan` then moves the voters towards those goals.
 
 use std::collections::BTreeMap;
 
@@ -19,9 +19,9 @@ use crate::types::error::{AdminError, UnusableAddress};
 /// let replace = Change::new().add_voter(4, "db4.example.com:7000").remove(2);
 /// ```
 ///
-/// An address is passed to the transport. Use `""` to keep the present one, or if the transport needs none or already
-/// has it. A change that gives one node two addresses is refused.
-/// Giving a role to a node of an unfinished change cancels that change.
+/// An address is passed to the transport. Use `""` to keep the present one, or if the transport needs none or
+/// already has it. A change that gives one node two addresses is refused. Giving a role to a node of an
+/// unfinished change cancels that change.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[doc(alias("joint consensus", "reconfiguration", "ConfChange"))]
 #[must_use = "pass it to `Node::change_members`"]

@@ -1,8 +1,8 @@
 //! The replicated configuration, and the quorums that it defines.
 //!
-//! A vote belongs to a node on one store, because a node on a new disk has forgotten what it has promised. During joint
-//! consensus, a quorum is a majority of the old voters and a majority of the new ones. It thus overlaps each quorum of the
-//! configurations before and after it (Raft, section 6).
+//! A vote belongs to a node on one store, because a node on a new disk has forgotten what it has promised.
+//! During joint consensus, a quorum is a majority of the old voters and a majority of the new ones. It thus
+//! overlaps each quorum of the configurations before and after it (Raft, section 6).
 
 use std::collections::BTreeMap;
 

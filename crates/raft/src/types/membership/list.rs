@@ -77,8 +77,8 @@ pub struct Member {
     pub lag: Option<u64>,
     /// Whether it is waiting for a promotion, demotion or removal.
     pub changing: bool,
-    /// The application version that it last reported to the leader. `None` before format 2.1, if it has reported none,
-    /// or if the list did not come from the leader.
+    /// The application version that it last reported to the leader. `None` before format 2.1, if it has
+    /// reported none, or if the list did not come from the leader.
     pub application_version: Option<u32>,
     /// Whether two running processes use its ID. The other fields describe the one that the leader reaches.
     pub duplicate: bool,

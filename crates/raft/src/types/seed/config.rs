@@ -27,22 +27,24 @@ use quorate_core::internal::seed::{INTERVAL, SIZE, STALE_MAX, split_addresses};
 #[doc(alias("bootstrap_expect", "retry_join", "DNS", "discovery"))]
 #[non_exhaustive]
 pub struct Seed {
-    /// One to 32 names or addresses that together list **all** processes, including this one and those that are down.
+    /// One to 32 names or addresses that together list **all** processes, including this one and those that
+    /// are down.
     pub addresses: Vec<String>,
     /// How many processes a new cluster needs, and how many of them vote at first: 1 to 15. Default 3.
     pub size: usize,
-    /// Whether this node may take part in forming a new cluster. Turn it off once the cluster exists, and no mistake in
-    /// DNS can form another. On by default.
+    /// Whether this node may take part in forming a new cluster. Turn it off once the cluster exists, and no
+    /// mistake in DNS can form another. On by default.
     pub may_bootstrap: bool,
-    /// How long a name's answer may be out of date: its TTL plus any caches. An empty node waits this long before it
-    /// believes that an address is gone. At most a day. Default 30 s.
+    /// How long a name's answer may be out of date: its TTL plus any caches. An empty node waits this long
+    /// before it believes that an address is gone. At most a day. Default 30 s.
     #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub stale_max: Duration,
-    /// The time between a node's reports to the leader, and between its searches while it has none: 1 ms to an hour.
-    /// Searches slow down to five times this. Default 1 s.
+    /// The time between a node's reports to the leader, and between its searches while it has none: 1 ms to
+    /// an hour. Searches slow down to five times this. Default 1 s.
     #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub interval: Duration,
-    /// This node's failure domain, of 1 to 255 bytes. The autopilot spreads the voters over zones. Default none.
+    /// This node's failure domain, of 1 to 255 bytes. The autopilot spreads the voters over zones. Default
+    /// none.
     pub zone: Option<String>,
     /// The autopilot prefers voters, and then a leader, with a higher number. Default 0.
     pub leader_priority: u8,
@@ -59,24 +61,25 @@ pub struct Seed {
 )]
 #[non_exhaustive]
 pub struct Autopilot {
-    /// The number of voters to keep, 1 to 15. Other members are learners. The default, `None`, is [`Seed::size`].
+    /// The number of voters to keep, 1 to 15. Other members are learners. The default, `None`, is
+    /// [`Seed::size`].
     ///
-    /// While the members' values [differ](super::Disagreement), the leader keeps any number of voters between the lowest and
-    /// the highest value.
+    /// While the members' values [differ](super::Disagreement), the leader keeps any number of voters between
+    /// the lowest and the highest value.
     pub voters: Option<usize>,
-    /// How long a learner must keep up before it gets a vote, and how long a voter must be unavailable before a learner
-    /// takes its vote. At least three times [`Seed::interval`]. Default 10 s.
+    /// How long a learner must keep up before it gets a vote, and how long a voter must be unavailable before
+    /// a learner takes its vote. At least three times [`Seed::interval`]. Default 10 s.
     #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub stable_after: Duration,
-    /// How long a member must be silent before it is removed. At least `stable_after`. One that returns later is added
-    /// again. Default 5 minutes.
+    /// How long a member must be silent before it is removed. At least `stable_after`. One that returns later
+    /// is added again. Default 5 minutes.
     #[cfg_attr(feature = "serde", serde(with = "duration"))]
     pub remove_after: Duration,
 }
 
 impl Seed {
-    /// Uses a name that resolves to all processes, such as `db.example.org:7000`, or several names or addresses that are
-    /// separated by commas or white space. A new cluster waits for `size` processes.
+    /// Uses a name that resolves to all processes, such as `db.example.org:7000`, or several names or
+    /// addresses that are separated by commas or white space. A new cluster waits for `size` processes.
     pub fn new(seed: impl AsRef<str>, size: usize) -> Self {
         let addresses = split_addresses(seed.as_ref()).map(str::to_owned).collect();
         Self { addresses, size, ..Self::default() }

@@ -18,8 +18,8 @@ pub struct Decision {
     pub error: Option<AdminError>,
 }
 
-/// A change of the members. Without the [`Autopilot`](super::Autopilot), there are only `SetAddress` and those for
-/// [`Reason::Restored`].
+/// A change of the members. Without the [`Autopilot`](super::Autopilot), there are only `SetAddress` and
+/// those for [`Reason::Restored`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Action {
@@ -71,7 +71,8 @@ pub enum Reason {
     Zones,
     /// The other node has a higher `leader_priority`.
     Priority,
-    /// A restore or a forced recovery has left fewer voters than the seed's `size`, and an empty process asked to join.
+    /// A restore or a forced recovery has left fewer voters than the seed's `size`, and an empty process
+    /// asked to join.
     Restored,
 }
 

@@ -2,7 +2,8 @@
 
 use quorate_core::NodeId;
 
-/// Why a node that started from a [`Seed`](super::Seed) has neither formed a cluster nor joined one. It keeps trying.
+/// Why a node that started from a [`Seed`](super::Seed) has neither formed a cluster nor joined one. It keeps
+/// trying.
 #[doc(alias("bootstrap blocker", "waiting reason"))]
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -80,7 +81,8 @@ pub enum Doubt {
         "the process at {0} answers, but has not started this service or group; if it has finished starting, check the name"
     )]
     NotStarted(String),
-    /// The named node has a cluster's log, but no member that answers has a leader, which alone could add this node.
+    /// The named node has a cluster's log, but no member that answers has a leader, which alone could add
+    /// this node.
     #[error(
         "node {0} has a cluster, but knows no leader to add this node; if this lasts, the health of node {0} names the cause"
     )]

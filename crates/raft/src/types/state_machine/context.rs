@@ -5,11 +5,11 @@ use std::time::{Duration, SystemTime};
 
 use crate::types::entry::Index;
 
-/// A command's position in the log, the time that the leader stamped on it, and the cluster's application version. It
-/// is the same on all nodes.
+/// A command's position in the log, the time that the leader stamped on it, and the cluster's application
+/// version. It is the same on all nodes.
 ///
-/// A command is stamped if its state machine [uses time](crate::StateMachine::uses_time) or if it belongs to a
-/// session. Other commands, and all commands in format 1, get the latest stamp before them.
+/// A command is stamped if its state machine [uses time](crate::StateMachine::uses_time) or if it belongs to
+/// a session. Other commands, and all commands in format 1, get the latest stamp before them.
 #[doc(alias("timestamp", "leader time"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ApplyContext {
@@ -21,7 +21,8 @@ pub struct ApplyContext {
 }
 
 impl ApplyContext {
-    /// Creates a context, to test a state machine without a cluster. `time` is clamped to the years 1970 to 2554.
+    /// Creates a context, to test a state machine without a cluster. `time` is clamped to the years 1970
+    /// to 2554.
     pub fn new(index: Index, time: SystemTime, elapsed: Duration) -> Self {
         let unix_nanos = unix_nanos(time);
         let elapsed_nanos = nanos(elapsed);
@@ -34,8 +35,9 @@ impl ApplyContext {
         Self { application_version, ..self }
     }
 
-    /// The [application version](crate::StateMachine::application_version) that the cluster had committed before this
-    /// command. Let it decide between old and new behaviour, so that a replay gives the same state.
+    /// The [application version](crate::StateMachine::application_version) that the cluster had committed
+    /// before this command. Let it decide between old and new behaviour, so that a replay gives the same
+    /// state.
     pub fn application_version(&self) -> u32 {
         self.application_version
     }
@@ -47,22 +49,24 @@ impl ApplyContext {
 
     /// The leader's wall clock when it appended the command, or the Unix epoch before the first stamp.
     ///
-    /// A leader whose clock is ahead of a majority's by more than [`clock_skew_max`](crate::Config::clock_skew_max)
-    /// stamps the majority's time instead. The time does not go back, except at `Node::reset_time`.
+    /// A leader whose clock is ahead of a majority's by more than
+    /// [`clock_skew_max`](crate::Config::clock_skew_max) stamps the majority's time instead. The time does
+    /// not go back, except at `Node::reset_time`.
     pub fn time(&self) -> SystemTime {
         SystemTime::UNIX_EPOCH + Duration::from_nanos(self.unix_nanos)
     }
 
-    /// A replicated monotonic clock, for leases. It runs while the cluster has a leader, and is never ahead of real
-    /// time. Before format 2.1 it equals [`elapsed`](Self::elapsed).
+    /// A replicated monotonic clock, for leases. It runs while the cluster has a leader, and is never ahead
+    /// of real time. Before format 2.1 it equals [`elapsed`](Self::elapsed).
     pub fn lease_clock(&self) -> Duration {
         Duration::from_nanos(self.lease_nanos)
     }
 
     /// A replicated monotonic clock that frequent leader changes can stop.
     ///
-    /// Superseded by [`lease_clock`](Self::lease_clock), which keeps running under frequent leader changes. The values differ,
-    /// so switch an existing state machine at a new [application version](Self::application_version).
+    /// Superseded by [`lease_clock`](Self::lease_clock), which keeps running under frequent leader changes.
+    /// The values differ, so switch an existing state machine at a new
+    /// [application version](Self::application_version).
     ///
     /// It adds up the leader's monotonic time between the stamps of each term, so it stands still from one
     /// leader's last stamp to the next leader's first.
@@ -73,7 +77,8 @@ impl ApplyContext {
 }
 
 thread_local! {
-    /// The index of the command that this thread is applying, if the state machine notes it. It outlasts a panic.
+    /// The index of the command that this thread is applying, if the state machine notes it. It outlasts a
+    /// panic.
     pub(crate) static APPLYING: Cell<Index> = const { Cell::new(0) };
 }
 

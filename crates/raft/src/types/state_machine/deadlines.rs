@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::types::session_id::SessionId;
 
-/// Lists each session at its deadline or earlier. A renewal leaves it in place, and it moves only when it comes first.
+/// Lists each session at its deadline or earlier. A renewal leaves it in place, and it moves only when it
+/// comes first.
 #[derive(Clone, Eq, Debug, Default)]
 pub(super) struct Deadlines {
     order: BTreeSet<(u64, SessionId)>,

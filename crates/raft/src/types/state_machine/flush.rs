@@ -18,8 +18,8 @@ use std::{fmt, io};
 pub struct Flush(Option<Box<dyn FnOnce() -> io::Result<()> + Send>>);
 
 impl Flush {
-    /// Wraps a function that returns once the write is durable. The node calls it on a thread that may block, while it
-    /// applies further commands. An error counts as one of `commit` does.
+    /// Wraps a function that returns once the write is durable. The node calls it on a thread that may block,
+    /// while it applies further commands. An error counts as one of `commit` does.
     pub fn new(wait: impl FnOnce() -> io::Result<()> + Send + 'static) -> Self {
         Self(Some(Box::new(wait)))
     }

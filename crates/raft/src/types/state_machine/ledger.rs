@@ -1,10 +1,11 @@
 //! The replicated state beside the user's: the clocks, the application version and the client sessions.
 //!
-//! A session keeps the number and the response of its latest command, so a retry gets that response and is not applied again
-//! (Ongaro's thesis, section 6.3). Sessions expire by the leader's stamps in the log, so all replicas expire one at the same entry.
+//! A session keeps the number and the response of its latest command, so a retry gets that response and is
+//! not applied again (Ongaro's thesis, section 6.3). Sessions expire by the leader's stamps in the log, so
+//! all replicas expire one at the same entry.
 //!
-//! Format 2.1 added the application version, so `application.is_some()` is the test for whether the cluster has committed that
-//! format. Rules that older members lack wait for it, or the replicas would diverge.
+//! Format 2.1 added the application version, so `application.is_some()` is the test for whether the cluster
+//! has committed that format. Rules that older members lack wait for it, or the replicas would diverge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,8 @@ use crate::types::wire::reader::{Reader, ReaderExt};
 pub(crate) struct Ledger {
     /// The latest wall clock that a leader has stamped, in nanoseconds since the Unix epoch.
     wall: u64,
-    /// The sum of the leaders' monotonic time between the stamps of each term, in nanoseconds. Session deadlines use it.
+    /// The sum of the leaders' monotonic time between the stamps of each term, in nanoseconds. Session
+    /// deadlines use it.
     elapsed: u64,
     /// The term of the latest stamp, or zero before the first.
     pub(crate) stamp_term: Term,
@@ -36,7 +38,8 @@ pub(crate) struct Ledger {
     pub(crate) application: Option<u32>,
     /// The time from each term's last stamp to the next term's first, as far as a leader was known.
     between_terms: u64,
-    /// Set once the sessions are stored in a file of their own, so that a checkpoint holds only the changed ones.
+    /// Set once the sessions are stored in a file of their own, so that a checkpoint holds only the changed
+    /// ones.
     pub(crate) delta: Option<Delta>,
 }
 
@@ -62,8 +65,8 @@ struct Session {
     response: Option<Bytes>,
 }
 
-/// The evictable sessions that hold a large response, by deadline. A session's ID says whether it is evictable: its client can
-/// replace it.
+/// The evictable sessions that hold a large response, by deadline. A session's ID says whether it is
+/// evictable: its client can replace it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 struct LargeResponses {
     sizes: BTreeMap<(u64, SessionId), usize>,
@@ -93,8 +96,8 @@ const EVICTION_IDLE_NANOS: u64 = 1_000_000_000;
 pub(crate) struct Stamp {
     /// Zero if the leader could not check its clock.
     pub(crate) wall: u64,
-    /// Each term has its own origin. In format 2.1, the origin is no earlier than the last stamp of an earlier term, so a term's
-    /// first stamp is a lower bound for the time since then.
+    /// Each term has its own origin. In format 2.1, the origin is no earlier than the last stamp of an
+    /// earlier term, so a term's first stamp is a lower bound for the time since then.
     pub(crate) monotonic: u64,
 }
 
@@ -124,14 +127,16 @@ impl Ledger {
         self.stamp_monotonic = stamp.monotonic;
         self.wall = self.wall.max(stamp.wall);
         while self.deadlines.earliest() < self.elapsed {
-            // `earliest` is only a lower bound, because the session may have been renewed. `first` finds the true deadline.
+            // `earliest` is only a lower bound, because the session may have been renewed. `first` finds the
+            // true deadline.
             let first = self.deadlines.first(|id| Some(self.sessions.get(&id)?.deadline));
             let Some((_, id)) = first.filter(|(deadline, _)| *deadline < self.elapsed) else { break };
             self.close(id);
         }
     }
 
-    /// Sets the wall clock to the stamp, even if that moves it back. Fails if the leader could not check its clock.
+    /// Sets the wall clock to the stamp, even if that moves it back. Fails if the leader could not check its
+    /// clock.
     pub(crate) fn reset_time(&mut self, stamp: Stamp) -> Result<(), ProposeError> {
         if stamp.wall == 0 {
             return Err(ProposeError::NoLeader);
@@ -162,7 +167,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// The evictable session that expires first, if it is idle. Members without format 2.1 would not evict it.
+    /// The evictable session that expires first, if it is idle. Members without format 2.1 would not evict
+    /// it.
     fn evictable(&mut self) -> Option<SessionId> {
         self.application?; // Before format 2.1, nothing is evicted.
         let deadline =
@@ -221,8 +227,8 @@ impl Ledger {
         }
     }
 
-    /// Drops the oldest large responses of clients. Their sessions stay, so no command is applied again, and replicas need
-    /// not agree on the limit.
+    /// Drops the oldest large responses of clients. Their sessions stay, so no command is applied again, and
+    /// replicas need not agree on the limit.
     pub(crate) fn limit_responses(&mut self, bytes_max: usize) {
         while self.large.bytes > bytes_max {
             let Some(((_, id), size)) = self.large.sizes.pop_first() else { break };
@@ -241,7 +247,8 @@ impl Ledger {
         }
     }
 
-    /// The number of sessions that a checkpoint holds, closed ones included, and about how many bytes they take.
+    /// The number of sessions that a checkpoint holds, closed ones included, and about how many bytes they
+    /// take.
     pub(crate) fn checkpoint_size(&self) -> (usize, usize) {
         let bytes = |session: Option<&Session>| {
             SESSION_BYTES + session.and_then(|it| it.response.as_ref()).map_or(0, Bytes::len)
@@ -269,11 +276,11 @@ impl Ledger {
         }
     }
 
-    /// For a snapshot's copy of the ledger: adds the encoded `Author`, which describes the program that wrote the state, as the
-    /// response of a reserved session.
+    /// For a snapshot's copy of the ledger: adds the encoded `Author`, which describes the program that wrote
+    /// the state, as the response of a reserved session.
     ///
-    /// Releases before 0.1.4 reject any other addition to the header. They drop this session at the next command, because it
-    /// has expired.
+    /// Releases before 0.1.4 reject any other addition to the header. They drop this session at the next
+    /// command, because it has expired.
     pub(crate) fn attach_author(&mut self, author: Bytes) {
         let session = Session { timeout: 0, deadline: 0, sequence: None, response: Some(author) };
         self.sessions.insert(AUTHOR_SESSION.into(), session);

@@ -1,4 +1,5 @@
-//! The time that a read may use. It records whether the read has asked, so that only such a read pays for a current time.
+//! The time that a read may use. It records whether the read has asked, so that only such a read pays for a
+//! current time.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
@@ -30,14 +31,17 @@ impl QueryContext {
         Self { time, is_time_used: AtomicBool::new(false) }
     }
 
-    /// The leader's wall clock, also in an idle cluster. It is the clock of [`ApplyContext::time`](crate::ApplyContext::time),
-    /// so no later query or command sees an earlier time, whichever node leads.
+    /// The leader's wall clock, also in an idle cluster. It is the clock of
+    /// [`ApplyContext::time`](crate::ApplyContext::time), so no later query or command sees an earlier time,
+    /// whichever node leads.
     ///
-    /// In a linearizable or lease read, it is at most one [`heartbeat_interval`](crate::Config::heartbeat_interval) older than
-    /// the read. If this node has not advanced the clock within that interval, it commits an empty entry and runs the query
-    /// again. A query that never calls this method runs once and writes nothing.
+    /// In a linearizable or lease read, it is at most one
+    /// [`heartbeat_interval`](crate::Config::heartbeat_interval) older than the read. If this node has not
+    /// advanced the clock within that interval, it commits an empty entry and runs the query again. A query
+    /// that never calls this method runs once and writes nothing.
     ///
-    /// A sequential or local read asks no leader, and gets the time of the last entry that its node has applied.
+    /// A sequential or local read asks no leader, and gets the time of the last entry that its node has
+    /// applied.
     pub fn time(&self) -> SystemTime {
         self.is_time_used.store(true, Ordering::Relaxed);
         self.time

@@ -16,14 +16,14 @@ use super::{
 };
 use crate::types::typed::{self, Typed};
 
-/// A [`StateMachine`] for state that derives serde. It needs no snapshot code, and has sessions, time and divergence
-/// checks.
+/// A [`StateMachine`] for state that derives serde. It needs no snapshot code, and has sessions, time and
+/// divergence checks.
 ///
-/// The state, commands and responses are stored with the names of their fields and variants, so the types may gain
-/// fields and variants later; see [changing the state machine](crate::manual::changing_the_state_machine).
-/// Applies wait while the state is encoded, so this suits states of up to some tens of megabytes.
-/// If the state does not decode from its own snapshot, the node
-/// keeps its log and emits [`Event::SnapshotFailed`](crate::Event::SnapshotFailed).
+/// The state, commands and responses are stored with the names of their fields and variants, so the types may
+/// gain fields and variants later; see
+/// [changing the state machine](crate::manual::changing_the_state_machine). Applies wait while the state is
+/// encoded, so this suits states of up to some tens of megabytes. If the state does not decode from its own
+/// snapshot, the node keeps its log and emits [`Event::SnapshotFailed`](crate::Event::SnapshotFailed).
 ///
 /// ```
 /// use quorate_raft::{ApplyContext, SerdeStateMachine, state_machine::Schema};
@@ -57,29 +57,32 @@ pub trait SerdeStateMachine: Serialize + DeserializeOwned + Send + Sync + 'stati
     /// Applies a committed command. It must be deterministic, so take the time from `context`.
     fn apply(&mut self, command: Self::Command, context: &ApplyContext) -> Self::Response;
 
-    /// What happens to stored fields that the state or a command lacks. Set it to [`Schema::exact`], so that the node stops
-    /// instead of losing them. The default drops them, and emits [`Event::FieldsDropped`](crate::Event::FieldsDropped).
+    /// What happens to stored fields that the state or a command lacks. Set it to [`Schema::exact`], so that
+    /// the node stops instead of losing them. The default drops them, and emits
+    /// [`Event::FieldsDropped`](crate::Event::FieldsDropped).
     const SCHEMA: Schema = Schema::lenient();
 
-    /// The version of this program's commands and state. Raise it with each change of the types or of `apply`.
-    /// The cluster commits the lowest of its members' versions, which `apply` reads from its context.
+    /// The version of this program's commands and state. Raise it with each change of the types or of
+    /// `apply`. The cluster commits the lowest of its members' versions, which `apply` reads from its
+    /// context.
     const APPLICATION_VERSION: u32 = 0;
 
-    /// Whether a client's credential must allow administration to propose `command`. By default, writing is enough.
+    /// Whether a client's credential must allow administration to propose `command`. By default, writing is
+    /// enough.
     fn is_administrative(command: &Self::Command) -> bool {
         let _ = command;
         false
     }
 
-    /// The lowest [`APPLICATION_VERSION`](Self::APPLICATION_VERSION) that can apply `command`. A proposal is refused
-    /// until the cluster has that version.
+    /// The lowest [`APPLICATION_VERSION`](Self::APPLICATION_VERSION) that can apply `command`. A proposal is
+    /// refused until the cluster has that version.
     fn required_version(command: &Self::Command) -> u32 {
         let _ = command;
         0
     }
 
-    /// Converts the state when the cluster's version rises through `versions`. All nodes call it at the same log
-    /// entry, so it must be deterministic. A new cluster rises from version 0.
+    /// Converts the state when the cluster's version rises through `versions`. All nodes call it at the same
+    /// log entry, so it must be deterministic. A new cluster rises from version 0.
     ///
     /// A node first tries it on a copy, so it must have no effect outside the state.
     fn migrate(&mut self, versions: RangeInclusive<u32>, context: &ApplyContext) {
@@ -199,7 +202,8 @@ impl<T: SerdeStateMachine> StateMachine for T {
     }
 
     fn type_layout(&self) -> Option<u64> {
-        // A type may panic when it is inspected. A build that would then abort must have asked for the checks.
+        // A type may panic when it is inspected. A build that would then abort must have asked for the
+        // checks.
         (cfg!(panic = "unwind") || T::SCHEMA.is_strict())
             .then(|| SelfDescribing::layout::<T>(T::APPLICATION_VERSION))
     }
@@ -222,8 +226,8 @@ fn checked<T: DeserializeOwned>(encoded: Result<Bytes, CodecError>, hint: &'stat
     })
 }
 
-/// Repeats `work` on a large stack if the state is too deep for an ordinary one. Commands can build a state that is
-/// much deeper than any of them.
+/// Repeats `work` on a large stack if the state is too deep for an ordinary one. Commands can build a state
+/// that is much deeper than any of them.
 fn at_any_depth<R: Send>(
     work: impl Fn(SelfDescribing) -> Result<R, CodecError> + Sync,
 ) -> Result<R, CodecError> {

@@ -1,5 +1,5 @@
-//! Wire format 2: a header, then a format 1 message or a control message. The header of a snapshot chunk ends with the
-//! chunk's CRC-32C.
+//! Wire format 2: a header, then a format 1 message or a control message. The header of a snapshot chunk ends
+//! with the chunk's CRC-32C.
 
 #[cfg(test)]
 mod frozen;

@@ -23,9 +23,9 @@ pub enum EndpointChange {
 
 /// Converts health snapshots into incremental updates for a load balancer.
 ///
-/// With the `stream` feature it is a `Stream`, which can be mapped to tower's `Discover`. Tower balances by `Load` and
-/// has no weights. Report in-flight calls divided by weight as the load, and reinsert a service when its weight
-/// changes. In outline:
+/// With the `stream` feature it is a `Stream`, which can be mapped to tower's `Discover`. Tower balances by
+/// `Load` and has no weights. Report in-flight calls divided by weight as the load, and reinsert a service
+/// when its weight changes. In outline:
 ///
 /// ```text
 /// let discover = changes.map(|change| Ok::<_, Infallible>(match change {

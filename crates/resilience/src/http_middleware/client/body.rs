@@ -22,8 +22,9 @@ use crate::timeout::Deadline;
 
 /// The request body of one attempt, as the inner HTTP client gets it.
 ///
-/// It repeats what earlier attempts have read from the caller's body, and then continues with that body. Nothing is read
-/// ahead, so streaming and bidirectional calls are not delayed. The default value is an empty body.
+/// It repeats what earlier attempts have read from the caller's body, and then continues with that body.
+/// Nothing is read ahead, so streaming and bidirectional calls are not delayed. The default value is an empty
+/// body.
 pub struct ReplayBody {
     source: Arc<Mutex<Source>>,
     progress: Arc<Mutex<Progress>>,
@@ -33,7 +34,8 @@ pub struct ReplayBody {
     rest: Bytes,
     /// How many frames and slices this attempt has read.
     pieces_read: u64,
-    /// How long the call's timer had run when this attempt began. The attempt's progress does not give that time back.
+    /// How long the call's timer had run when this attempt began. The attempt's progress does not give that
+    /// time back.
     time_used: Duration,
     /// The uploads of the attempts that began before this one.
     earlier: Vec<Arc<Mutex<Progress>>>,
@@ -48,7 +50,8 @@ struct Recording {
     uploads: Mutex<Vec<Arc<Mutex<Progress>>>>,
 }
 
-/// Observes one attempt's body. Dropping it aborts the upload, unless the attempt was [`answered`](Self::answered).
+/// Observes one attempt's body. Dropping it aborts the upload, unless the attempt was
+/// [`answered`](Self::answered).
 pub struct Upload(Arc<Mutex<Progress>>);
 
 struct Source {
@@ -65,7 +68,8 @@ struct Source {
     /// The most frames and slices that any attempt has read.
     pieces_read_max: u64,
     timer_start: Instant,
-    /// Whether an attempt has handed over more than the replay limit at once, so that its upload cannot be observed.
+    /// Whether an attempt has handed over more than the replay limit at once, so that its upload cannot be
+    /// observed.
     has_hidden_upload: bool,
     /// The attempts that wait for a frame. `body` wakes only the one that polled it last.
     waiting: Vec<Waker>,
@@ -132,7 +136,8 @@ impl Replay {
         Self(Arc::new(Recording { source: Arc::new(Mutex::new(source)), uploads: Mutex::default() }))
     }
 
-    /// Starts an attempt's body. It aborts the uploads of answered attempts, whose responses are being retried.
+    /// Starts an attempt's body. It aborts the uploads of answered attempts, whose responses are being
+    /// retried.
     pub fn start(&self) -> (ReplayBody, Upload) {
         let progress = Arc::<Mutex<Progress>>::default();
         let mut uploads = lock(&self.0.uploads);
@@ -181,7 +186,8 @@ impl Replay {
         source.discarded == 0 && !source.has_failed
     }
 
-    /// Whether another attempt can send the whole body, without taking bandwidth from a large upload that may be advancing.
+    /// Whether another attempt can send the whole body, without taking bandwidth from a large upload that may
+    /// be advancing.
     pub fn allows_hedge(&self) -> bool {
         self.is_replayable() && !lock(&self.0.source).has_hidden_upload
     }
@@ -211,8 +217,8 @@ impl Drop for Recording {
 impl Upload {
     /// Classifies the attempt's error.
     ///
-    /// A connection error alone does not prove that nothing was sent: the inner client may have followed a redirect.
-    /// `is_direct` says that it follows none.
+    /// A connection error alone does not prove that nothing was sent: the inner client may have followed a
+    /// redirect. `is_direct` says that it follows none.
     pub fn classify(&self, error: &(dyn Error + 'static), is_direct: bool) -> Failure {
         let declared = proof::declares_not_sent(error);
         let is_refused =
@@ -256,8 +262,8 @@ impl Drop for Upload {
     }
 }
 
-/// Aborts an upload if its `is_answered` has this value. A new attempt aborts the answered uploads, and an attempt that ends
-/// without a response aborts its own.
+/// Aborts an upload if its `is_answered` has this value. A new attempt aborts the answered uploads, and an
+/// attempt that ends without a response aborts its own.
 fn abort_if(progress: &Mutex<Progress>, is_answered: bool) {
     let mut progress = lock(progress);
     if progress.is_answered == is_answered {
@@ -271,7 +277,8 @@ fn abort_if(progress: &Mutex<Progress>, is_answered: bool) {
 }
 
 impl Source {
-    /// `is_hedge` says that an earlier attempt still reads the body. Beyond the replay limit, only that attempt continues.
+    /// `is_hedge` says that an earlier attempt still reads the body. Beyond the replay limit, only that
+    /// attempt continues.
     fn poll_frame(
         &mut self,
         number: usize,
@@ -320,7 +327,8 @@ impl Source {
 }
 
 impl ReplayBody {
-    /// Returns the whole body if it is one frame of at most `bytes_max` in memory. The attempt then counts as sent.
+    /// Returns the whole body if it is one frame of at most `bytes_max` in memory. The attempt then counts as
+    /// sent.
     ///
     /// # Errors
     ///
@@ -328,7 +336,8 @@ impl ReplayBody {
     #[cfg(feature = "reqwest")]
     pub(super) fn to_bytes(&self, bytes_max: usize) -> Result<Option<Bytes>, BoxError> {
         let mut source = lock(&self.source);
-        // A body such as `Full` has its only frame ready. The frame is recorded, so nothing is lost if more follow.
+        // A body such as `Full` has its only frame ready. The frame is recorded, so nothing is lost if more
+        // follow.
         if source.size.exact().is_some() && source.room.is_some() && source.frames.is_empty() {
             let first = source.poll_frame(0, false, &mut Context::from_waker(Waker::noop()));
             if let Poll::Ready(Some(Err(error))) = first {

@@ -18,7 +18,8 @@ pub fn is_idempotent(method: &Method, headers: &HeaderMap) -> bool {
     method.is_idempotent() || headers.contains_key("idempotency-key")
 }
 
-/// Whether a duplicate cannot change the request's answer. `is_declared` says that the user has declared it idempotent.
+/// Whether a duplicate cannot change the request's answer. `is_declared` says that the user has declared it
+/// idempotent.
 pub fn is_read(method: &Method, headers: &HeaderMap, is_declared: bool) -> bool {
     method == Method::GET || method == Method::HEAD || is_declared && is_grpc(headers)
 }
@@ -43,8 +44,8 @@ pub fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a 
     std::iter::successors(Some(error), |error| (*error).source())
 }
 
-/// The statement of the outermost cause that has an outcome. It covers all of that layer's attempts, while the causes
-/// below it describe only the last.
+/// The statement of the outermost cause that has an outcome. It covers all of that layer's attempts, while
+/// the causes below it describe only the last.
 pub(in crate::http_middleware) fn declares_not_sent(error: &(dyn Error + 'static)) -> Option<bool> {
     let outcome = causes(error).find_map(|error| {
         (error.downcast_ref().map(ClientError::outcome))
@@ -77,7 +78,8 @@ fn is_before_sending(error: &(dyn Error + 'static)) -> bool {
     is_connect(error) || error.downcast_ref().is_some_and(hyper::Error::is_canceled)
 }
 
-/// Whether reqwest refuses the request or its redirects, as it would on each attempt. hyper's client hides such error kinds.
+/// Whether reqwest refuses the request or its redirects, as it would on each attempt. hyper's client hides
+/// such error kinds.
 #[cfg_attr(not(feature = "reqwest"), expect(unused_variables))]
 pub(super) fn is_invalid_request(error: &(dyn Error + 'static)) -> bool {
     #[cfg(feature = "reqwest")]
@@ -87,7 +89,8 @@ pub(super) fn is_invalid_request(error: &(dyn Error + 'static)) -> bool {
     false
 }
 
-/// Whether connecting failed on the server's data, such as its certificate. Only another server can give another result.
+/// Whether connecting failed on the server's data, such as its certificate. Only another server can give
+/// another result.
 pub fn is_rejected_handshake(error: &(dyn Error + 'static)) -> bool {
     // `source` skips the error that an `io::Error` wraps, and TLS connectors wrap one in another.
     fn is_invalid_data(error: &(dyn Error + 'static)) -> bool {

@@ -1,7 +1,8 @@
 //! Shows whether reqwest has followed a redirect, for a body that it gets as bytes.
 //!
-//! reqwest reports a refused connection in the same way before and after a redirect, and bytes do not show whether they were
-//! read. So a request counts as unsent only if neither of two signs of a further request has appeared:
+//! reqwest reports a refused connection in the same way before and after a redirect, and bytes do not show
+//! whether they were read. So a request counts as unsent only if neither of two signs of a further request
+//! has appeared:
 //!
 //! - [`YieldWatch`]: reqwest's future yields once for each redirect that it follows.
 //! - [`LentBody`]: a middleware has kept or copied the request, or another task has sent the bytes.
@@ -36,13 +37,14 @@ struct Owner {
     dropper: Arc<OnceLock<ThreadId>>,
 }
 
-/// A request extension that notices a middleware's copy of the request, which would keep the bytes after a redirect.
+/// A request extension that notices a middleware's copy of the request, which would keep the bytes after a
+/// redirect.
 struct CloneWatch(Arc<AtomicBool>);
 
 /// The waker for one poll of reqwest's future.
 ///
-/// After a redirect, tower-http's `FollowRedirect` wakes its own task and returns `Pending`. A future that only waits for a
-/// connection is woken later, or by another thread.
+/// After a redirect, tower-http's `FollowRedirect` wakes its own task and returns `Pending`. A future that
+/// only waits for a connection is woken later, or by another thread.
 pub(super) struct YieldWatch {
     task: Waker,
     poller: ThreadId,

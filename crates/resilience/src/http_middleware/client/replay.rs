@@ -25,11 +25,12 @@ use crate::retry::Failure;
 use crate::route::Route;
 use crate::timeout::Deadline;
 
-/// A [`ClientLayer`] for any request body, created by [`ClientLayer::with_body`]. `B` is the inner client's body type.
+/// A [`ClientLayer`] for any request body, created by [`ClientLayer::with_body`]. `B` is the inner client's
+/// body type.
 ///
-/// A body is recorded while it is sent. Once it exceeds the [`limit`](Self::limit), the request is no longer retried. A
-/// `grpc-timeout` header is the deadline of the whole call. A concurrency limit among the stages counts a request until its
-/// response body ends.
+/// A body is recorded while it is sent. Once it exceeds the [`limit`](Self::limit), the request is no longer
+/// retried. A `grpc-timeout` header is the deadline of the whole call. A concurrency limit among the stages
+/// counts a request until its response body ends.
 pub struct ReplayLayer<B> {
     layer: ClientLayer,
     wrap: fn(ReplayBody) -> B,
@@ -74,7 +75,8 @@ where
     S: Service<Request<B>, Response = Response<Out>, Error: Into<BoxError>, Future: Send>,
     S: Clone + Send + 'static,
 {
-    /// The inner service must be ready. `request_timeout` is that of a reqwest request, which covers all attempts.
+    /// The inner service must be ready. `request_timeout` is that of a reqwest request, which covers all
+    /// attempts.
     pub(super) fn send(
         &mut self,
         parts: Parts,
@@ -156,7 +158,8 @@ fn explain(error: CallError<Failed>, is_grpc: bool) -> ClientError {
 struct Attempts<S, B> {
     inner: Routed<S>,
     wrap: fn(ReplayBody) -> B,
-    /// The caller's. An attempt's own deadline is not sent, because the server would apply it to a response stream.
+    /// The caller's. An attempt's own deadline is not sent, because the server would apply it to a response
+    /// stream.
     deadline: Deadline,
 }
 

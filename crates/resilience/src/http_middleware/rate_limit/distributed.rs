@@ -17,9 +17,9 @@ use crate::distributed::{Check, Decision, DistributedLimiter};
 impl RateLimitLayer {
     /// Takes the permits from `limiter`, so that a client's quota holds across all instances. Call it last.
     ///
-    /// Clients, exemptions and responses stay as configured. The limiter's [`keys`](crate::distributed::Config::keys)
-    /// replaces the layer's capacity, and a new client that finds no room gets a 503. In quota headers, the remaining permits
-    /// are those that this node last learned of.
+    /// Clients, exemptions and responses stay as configured. The limiter's
+    /// [`keys`](crate::distributed::Config::keys) replaces the layer's capacity, and a new client that finds
+    /// no room gets a 503. In quota headers, the remaining permits are those that this node last learned of.
     ///
     /// ```
     /// use std::net::SocketAddr;

@@ -146,7 +146,8 @@ where
         Some(this.flow.on_timeout(hedge, has_other_requests))
     }
 
-    /// Ends an attempt of a call that `ClientLayer` has hedged. Its response may be held, or yield to one that was.
+    /// Ends an attempt of a call that `ClientLayer` has hedged. Its response may be held, or yield to one
+    /// that was.
     #[cold]
     fn finish_in_race(
         self: Pin<&mut Self>,

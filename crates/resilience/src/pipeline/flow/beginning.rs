@@ -75,7 +75,8 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
     pub(in crate::pipeline) fn enter_attempt<T, E>(&mut self) -> Next<T, E> {
         let now = self.now();
         if !self.started && self.retry.made == 1 && now > self.call.began {
-            // This delay came from a gate. Later delays are backoff, which counts towards the call's timeouts.
+            // This delay came from a gate. Later delays are backoff, which counts towards the call's
+            // timeouts.
             self.call.resume(&self.plan.levels[CALL], now, self.deadline.time());
         }
         // A pause may have ended late.

@@ -16,7 +16,8 @@ use crate::retry::{Failure, NoRetry};
 use crate::route::{HedgeAccount, Repeat};
 
 impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
-    /// Whether the operation failed because of its deadline, allowing for rounding and a network-delay margin.
+    /// Whether the operation failed because of its deadline, allowing for rounding and a network-delay
+    /// margin.
     pub(super) fn failed_at_deadline(&self, hedge: Option<usize>, now: Time, failure: &Failure) -> bool {
         let request = self.request(hedge);
         let waited = now.since(request.began);
@@ -51,8 +52,9 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         self.timeout_endings(request.has_own_end)
     }
 
-    /// Attributes a timeout to the level that set it and to outer levels. Inner levels count it only if they have no
-    /// timeout of their own. No level counts the caller's deadline, which says nothing about the server.
+    /// Attributes a timeout to the level that set it and to outer levels. Inner levels count it only if they
+    /// have no timeout of their own. No level counts the caller's deadline, which says nothing about the
+    /// server.
     fn timeout_endings(&self, request_has_own_end: bool) -> Endings {
         let timed_out_level = if request_has_own_end {
             REQUEST

@@ -1,4 +1,5 @@
-//! The hedges of `ClientLayer`. Unlike those of a hedge stage, they are attempts of the retry stage, and use its limit and budget.
+//! The hedges of `ClientLayer`. Unlike those of a hedge stage, they are attempts of the retry stage, and use
+//! its limit and budget.
 
 use std::ops::Deref;
 use std::task::Context;
@@ -86,7 +87,8 @@ impl<P: Deref<Target = Pipeline<C>>, C: Clock> Flow<P, C> {
         }
     }
 
-    /// Handles a failure while other attempts are open. As in gRPC proposal A6, the next hedge then starts at once.
+    /// Handles a failure while other attempts are open. As in gRPC proposal A6, the next hedge then starts at
+    /// once.
     fn replace_failed_attempt(&mut self, now: Time, failure: &Failure) {
         let Some(route) = self.hedged_route().cloned() else { return };
         if route.record_failure(failure).is_unsent {

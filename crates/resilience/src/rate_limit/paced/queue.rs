@@ -10,8 +10,8 @@ use crate::turns::Turns;
 
 /// Waiters in order of arrival, and as many time slots. The first waiter gets the first slot.
 ///
-/// A slot belongs to no waiter, so a cancellation frees the last slot, which is the only one that GCRA can refund.
-/// Wake or drop the returned wakers only after releasing the lock.
+/// A slot belongs to no waiter, so a cancellation frees the last slot, which is the only one that GCRA can
+/// refund. Wake or drop the returned wakers only after releasing the lock.
 pub(in crate::rate_limit) struct PacedQueue {
     slots: VecDeque<Slot>,
     order: List,
@@ -55,8 +55,8 @@ impl PacedQueue {
     /// Returns when to poll again, or `None` if the waiter is admitted, and its previous waker. It takes
     /// `waker` only if the waiter stays.
     ///
-    /// The first waiter sets its timer for the first slot. The others wait for the last, in case the first is no longer
-    /// polled.
+    /// The first waiter sets its timer for the first slot. The others wait for the last, in case the first is
+    /// no longer polled.
     pub(super) fn poll(
         &mut self,
         waiter: u32,

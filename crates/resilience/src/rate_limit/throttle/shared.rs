@@ -20,7 +20,8 @@ use crate::sync::{Mutex, MutexGuard, hold};
 use crate::timeout::Deadline;
 use crate::turns::Turns;
 
-/// An async, thread-safe [`Throttle`]: tasks wait for rate-limit permits in a queue that is fair between tenants.
+/// An async, thread-safe [`Throttle`]: tasks wait for rate-limit permits in a queue that is fair between
+/// tenants.
 ///
 /// Await [`admit`](Self::admit), or use [`Stages::throttle`](crate::Stages::throttle) in a pipeline.
 ///
@@ -44,9 +45,9 @@ use crate::turns::Turns;
 ///
 /// # Guarantees
 ///
-/// Those of [`Throttle`], with deadlines enforced by timers. There is no background task: one waiter sleeps until the
-/// next release or expiry and then hands that role on. The others check once per second, so a future that is no longer
-/// polled delays them by at most that long.
+/// Those of [`Throttle`], with deadlines enforced by timers. There is no background task: one waiter sleeps
+/// until the next release or expiry and then hands that role on. The others check once per second, so a
+/// future that is no longer polled delays them by at most that long.
 ///
 /// # Cost
 ///
@@ -246,8 +247,8 @@ impl<C> SharedThrottle<C> {
     }
 }
 
-/// Each call queues under [`Caller::tenant`] with weight and cost 1. The pipeline must use the throttle's clock. A
-/// granted permit is not refunded if the call does not start.
+/// Each call queues under [`Caller::tenant`] with weight and cost 1. The pipeline must use the throttle's
+/// clock. A granted permit is not refunded if the call does not start.
 impl<C: Timer> Gate for SharedThrottle<C> {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         self.enter_for(now, &Caller::default())

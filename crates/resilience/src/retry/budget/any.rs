@@ -10,8 +10,8 @@ use crate::retry::Failure;
 
 /// A shared handle to any kind of retry budget.
 ///
-/// [`RetryPolicy::with_budget`](crate::RetryPolicy::with_budget) and [`HedgePolicy::new`](crate::HedgePolicy::new)
-/// accept an `Arc` of any of the three kinds.
+/// [`RetryPolicy::with_budget`](crate::RetryPolicy::with_budget) and
+/// [`HedgePolicy::new`](crate::HedgePolicy::new) accept an `Arc` of any of the three kinds.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -58,7 +58,8 @@ impl Budget {
         }
     }
 
-    /// Charges a retry after `failure`, or a hedge if `failure` is `None`. If this returns `None`, do not send it.
+    /// Charges a retry after `failure`, or a hedge if `failure` is `None`. If this returns `None`, do not
+    /// send it.
     pub fn withdraw(&self, now: Time, failure: Option<&Failure>) -> Option<Charge> {
         match self {
             Self::Share(budget) => budget.withdraw(now).then_some(Charge(None)),
@@ -74,7 +75,8 @@ impl Budget {
         }
     }
 
-    /// Records a successful call. Pass the receipt of its last retry, or `None` if the first attempt succeeded.
+    /// Records a successful call. Pass the receipt of its last retry, or `None` if the first attempt
+    /// succeeded.
     pub fn succeeded(&self, last: Option<Charge>) {
         match self {
             Self::Share(_) => {}

@@ -7,8 +7,8 @@ use crate::sync::{AtomicU32, Ordering};
 
 /// A retry budget that implements gRPC's retry throttling (proposal A6).
 ///
-/// A failure costs one token and a success refunds a fraction of one. Retries and hedges stop while at most half of the
-/// tokens remain.
+/// A failure costs one token and a success refunds a fraction of one. Retries and hedges stop while at most
+/// half of the tokens remain.
 ///
 /// ```
 /// use quorate_resilience::retry::ThrottleBudget;
@@ -34,8 +34,8 @@ pub struct ThrottleBudget {
 }
 
 impl ThrottleBudget {
-    /// Creates a full budget of `max_tokens` (1 to 1,000). A success refunds `token_ratio` thousandths of a token (1 to
-    /// 1,000,000).
+    /// Creates a full budget of `max_tokens` (1 to 1,000). A success refunds `token_ratio` thousandths of a
+    /// token (1 to 1,000,000).
     ///
     /// # Errors
     ///
@@ -178,7 +178,8 @@ impl TokenBudget {
         self.take(self.config.timeout_cost)
     }
 
-    /// Records a successful call. Pass the receipt of its last retry, or `None` if the first attempt succeeded.
+    /// Records a successful call. Pass the receipt of its last retry, or `None` if the first attempt
+    /// succeeded.
     pub fn succeeded(&self, paid: Option<Paid>) {
         let refund = paid.map_or(self.config.first_try, |Paid(cost)| cost);
         let capacity = self.config.capacity;

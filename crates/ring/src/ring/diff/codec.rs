@@ -9,12 +9,13 @@ use crate::encoding::{Kind, Reader, Writer};
 use crate::{Error, KeyHash, PlacementId};
 
 impl Diff {
-    /// Encodes the diff in about 12 bytes per range. Sending both rings is smaller, if the receiver can build them.
+    /// Encodes the diff in about 12 bytes per range. Sending both rings is smaller, if the receiver can build
+    /// them.
     ///
-    /// Uses the framing of [`Ring::encode`](crate::Ring::encode) with the magic `QD`. The body holds both epochs, the
-    /// delta-coded node IDs and the range count. Each range has its gap from the previous one, its width, and the
-    /// indices of its old and new owners (from 1, with 0 for none). Gap and width are rotated right by 24 bits, which
-    /// are zero at virtual node boundaries.
+    /// Uses the framing of [`Ring::encode`](crate::Ring::encode) with the magic `QD`. The body holds both
+    /// epochs, the delta-coded node IDs and the range count. Each range has its gap from the previous one,
+    /// its width, and the indices of its old and new owners (from 1, with 0 for none). Gap and width are
+    /// rotated right by 24 bits, which are zero at virtual node boundaries.
     pub fn encode(&self) -> Vec<u8> {
         let all = self.moves.iter().flat_map(|moved| [moved.from, moved.to]).flatten();
         let ids: Vec<NodeId> = all.collect::<BTreeSet<_>>().into_iter().collect();

@@ -1,4 +1,5 @@
-//! Builds the table from unsorted points: a two-level bucket sort, and then a sorting network within each line.
+//! Builds the table from unsorted points: a two-level bucket sort, and then a sorting network within each
+//! line.
 
 use wide::i16x8;
 
@@ -9,9 +10,9 @@ use super::{
 use crate::ring::SLOT_MASK;
 
 impl Lines {
-    /// Builds the lines from `count` unsorted packed points. Buckets them into cache-sized blocks, then into lines, and
-    /// sorts eight lines at a time with a sorting network. The lower slot wins ties. Takes runs because a chained
-    /// iterator would check for the end of a run at each point.
+    /// Builds the lines from `count` unsorted packed points. Buckets them into cache-sized blocks, then into
+    /// lines, and sorts eight lines at a time with a sorting network. The lower slot wins ties. Takes runs
+    /// because a chained iterator would check for the end of a run at each point.
     pub(crate) fn build<R>(count: usize, slots: usize, runs: impl Iterator<Item = R>) -> Self
     where
         R: Iterator<Item = u64>,
@@ -25,7 +26,8 @@ impl Lines {
         let mut counts = vec![0; blocks];
         let buffers = &mut buffers[..blocks];
         let counts = &mut counts[..blocks];
-        // Points that overflowed their block. A large ring has a few, and many only if IDs were chosen to cluster.
+        // Points that overflowed their block. A large ring has a few, and many only if IDs were chosen to
+        // cluster.
         let mut overflow = Vec::new();
         for run in runs {
             for point in run {
@@ -77,13 +79,15 @@ struct LineBuilder {
     lines: Lines,
     /// The current block's points by line, unsorted.
     entries: [[Entry; LANES]; BLOCK],
-    /// The sorting network's input, by lane and then by line: each entry's upper twelve bits, followed by its lane.
+    /// The sorting network's input, by lane and then by line: each entry's upper twelve bits, followed by its
+    /// lane.
     keys: [[i16; BLOCK]; LANES],
     /// How many lanes of each line are taken.
     counts: [i16; BLOCK],
     /// Points whose line was full: the line within the block, and the entry.
     spilled: Vec<(usize, Entry)>,
-    /// The last non-empty line, or the first line. It and the empty lines after it still need the next point's slot.
+    /// The last non-empty line, or the first line. It and the empty lines after it still need the next
+    /// point's slot.
     last: usize,
 }
 
@@ -133,7 +137,8 @@ impl LineBuilder {
             for at in 0..network::LINES.min(lines - group) {
                 let line = group + at;
                 let count = counts[at] as usize;
-                // The network sorts by only twelve bits, and does not see the spilled points that a full line may have.
+                // The network sorts by only twelve bits, and does not see the spilled points that a full line
+                // may have.
                 if ties[at] || count == LANES {
                     self.fill(begin, line);
                 } else {

@@ -31,7 +31,8 @@ impl Grid {
     /// The packed point that has this entry in this line: position and slot.
     pub(super) fn point(self, line: usize, entry: Entry) -> u64 {
         let product = (line as u64) << 40 | (entry ^ i64::MIN) as u64 >> 24;
-        // The product is a multiple of the number of lines, so that dividing it is multiplying by the inverse.
+        // The product is a multiple of the number of lines, so that dividing it is multiplying by the
+        // inverse.
         let position = (product >> self.lines.trailing_zeros()).wrapping_mul(self.inverse);
         position << 24 | entry as u64 & SLOT_MASK
     }

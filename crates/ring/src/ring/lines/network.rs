@@ -10,8 +10,8 @@ pub(super) type Rows = [i16x8; LANES];
 /// The number of lines sorted at once.
 pub(super) const LINES: usize = 8;
 
-/// Sorts the sixteen numbers of each of eight lines without a branch, with Green's network of 60 comparators (Knuth,
-/// The Art of Computer Programming, section 5.3.4).
+/// Sorts the sixteen numbers of each of eight lines without a branch, with Green's network of 60 comparators
+/// (Knuth, The Art of Computer Programming, section 5.3.4).
 #[inline]
 pub(super) fn sort(mut rows: Rows) -> Rows {
     macro_rules! network {

@@ -28,8 +28,8 @@ pub(crate) struct Group<'a> {
 }
 
 impl<'a> Group<'a> {
-    /// Returns a range's group once it is ready for a step. A bootstrapped group first grows from one node to its initial voters, and a
-    /// recovered one takes the keys that the map gives it.
+    /// Returns a range's group once it is ready for a step. A bootstrapped group first grows from one node to
+    /// its initial voters, and a recovered one takes the keys that the map gives it.
     pub(crate) async fn prepare(server: &'a Shared, range: PartitionId) -> Result<Self, BoxError> {
         let found = server.metadata.read(move |metadata| {
             let group = metadata.groups.get(&range)?;

@@ -6,7 +6,8 @@ use quorate_partition::{NodeId, Operation, Partition};
 
 use crate::state::metadata::Metadata;
 
-/// At most `batch` transfers. Each leaves both nodes with clearly less load than the old leader had, so noise causes none.
+/// At most `batch` transfers. Each leaves both nodes with clearly less load than the old leader had, so noise
+/// causes none.
 pub(super) fn spread(
     metadata: &Metadata,
     busy: &[(&Partition, u64)],

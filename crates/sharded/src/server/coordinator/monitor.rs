@@ -41,7 +41,8 @@ impl Monitor {
             .collect()
     }
 
-    /// Each range's load. It falls by a tenth at each call, so that it outlasts a lull, and a new leader's first measurement.
+    /// Each range's load. It falls by a tenth at each call, so that it outlasts a lull, and a new leader's
+    /// first measurement.
     pub(super) fn loads(&self) -> BTreeMap<PartitionId, u64> {
         let mut loads = lock(&self.loads);
         loads.values_mut().for_each(|load| *load -= load.div_ceil(10));
@@ -141,7 +142,8 @@ impl Monitor {
     }
 }
 
-/// Removes a dead node from the metadata group, if the cluster no longer needs it. Returns whether the node is out.
+/// Removes a dead node from the metadata group, if the cluster no longer needs it. Returns whether the node
+/// is out.
 async fn forget(server: &Shared, node: u64) -> bool {
     let view = server.view();
     let is_surplus = view.replicas_on(node) == 0 && view.answering(Some(node)) >= server.config.size();

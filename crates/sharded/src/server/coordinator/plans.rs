@@ -12,8 +12,8 @@ use crate::protocol::Report;
 use crate::state::metadata::Metadata;
 use crate::{Config, NodeState, Status};
 
-/// Repairs and moves come first, then leaders and splits, and merges only when nothing moves. A plan has a small batch of each, so that
-/// a node's death waits for no long rebalance.
+/// Repairs and moves come first, then leaders and splits, and merges only when nothing moves. A plan has a
+/// small batch of each, so that a node's death waits for no long rebalance.
 pub(super) fn next(
     metadata: &Metadata,
     catalog: &Catalog,
@@ -107,8 +107,8 @@ pub(super) fn failed_target(metadata: &Metadata, avoided: &BTreeSet<u64>) -> Opt
 }
 
 fn planner(metadata: &Metadata, catalog: &Catalog, reports: &BTreeMap<PartitionId, &Report>) -> Planner {
-    // Splits and merges keep the ranges alike. Counting them as equal makes the plan minimal, and keeps writes from
-    // causing moves.
+    // Splits and merges keep the ranges alike. Counting them as equal makes the plan minimal, and keeps
+    // writes from causing moves.
     let total = reports.values().fold(0, |sum: u64, report| sum.saturating_add(report.bytes));
     let map = catalog.map();
     let usage = Usage::new(total / reports.len().max(1) as u64, 0);

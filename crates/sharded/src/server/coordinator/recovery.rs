@@ -72,7 +72,8 @@ pub(super) async fn survey(server: &Shared, elected: Instant) -> Result<(), BoxE
     Ok(server.propose(Command::Recovery(recovery::Command::Surveyed)).await??)
 }
 
-/// Adds the nodes that run to the metadata group, because the seed may list none of them. Returns whether all of those are up.
+/// Adds the nodes that run to the metadata group, because the seed may list none of them. Returns whether all
+/// of those are up.
 async fn gather_survivors(server: &Shared, view: &Metadata) -> Result<bool, BoxError> {
     let members = server.metadata.members().await?;
     let absent =

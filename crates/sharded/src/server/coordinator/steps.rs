@@ -72,7 +72,8 @@ impl Cluster for Steps {
     }
 }
 
-/// Each replica of the parent starts one of the new range, with the store that its node has reserved for that.
+/// Each replica of the parent starts one of the new range, with the store that its node has reserved for
+/// that.
 async fn split_in_place(
     parent: &mut Group<'_>,
     child: &mut Group<'_>,
@@ -99,7 +100,8 @@ async fn split_in_place(
     child.call(Action::HandOver(epoch, Handover::Release)).await.map(drop)
 }
 
-/// Asks the group's nodes until each that answers is ready, for at most `call_timeout`. Returns the states of the ready ones.
+/// Asks the group's nodes until each that answers is ready, for at most `call_timeout`. Returns the states of
+/// the ready ones.
 async fn await_replicas(
     group: &Group<'_>,
     is_ready: impl Fn(&ReplicaState) -> bool,

@@ -1,7 +1,7 @@
 //! What the metadata records of forced recoveries.
 //!
-//! A recovered copy can lack its range's latest splits and merges, and recovered metadata can lack those of any range. So each such
-//! range is marked until its log has taken the keys that the map gives it.
+//! A recovered copy can lack its range's latest splits and merges, and recovered metadata can lack those of
+//! any range. So each such range is marked until its log has taken the keys that the map gives it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,11 +22,14 @@ pub(crate) struct Recoveries {
     /// Whether the ranges that were lost with the metadata group's majority have yet to be recovered.
     pub(crate) needs_survey: bool,
     pub(crate) ranges: BTreeMap<PartitionId, Recovery>,
-    /// The nodes that the map lists for a recovered range, but that have no vote in it yet. They get a replica once they answer.
+    /// The nodes that the map lists for a recovered range, but that have no vote in it yet. They get a
+    /// replica once they answer.
     pub(crate) excused: BTreeMap<PartitionId, BTreeSet<u64>>,
-    /// Their former replicas, by node. They keep those while they are excused, in case the recovered copy is lost too.
+    /// Their former replicas, by node. They keep those while they are excused, in case the recovered copy is
+    /// lost too.
     spares: BTreeMap<PartitionId, BTreeMap<u64, Spare>>,
-    /// The ranges that hold keys of later ones, in case those have no copy. They neither split nor merge until all ranges serve.
+    /// The ranges that hold keys of later ones, in case those have no copy. They neither split nor merge
+    /// until all ranges serve.
     pub(crate) salvaged: BTreeSet<PartitionId>,
 }
 
@@ -82,7 +85,8 @@ pub(crate) enum Command {
         group: u64,
         node: u64,
     },
-    /// Gives up the stuck removal of a replica that its range cannot do without. A late one is harmless, because the removal is planned again.
+    /// Gives up the stuck removal of a replica that its range cannot do without. A late one is harmless,
+    /// because the removal is planned again.
     KeepLast(PartitionId),
 }
 
@@ -118,7 +122,8 @@ impl Recoveries {
 }
 
 impl Metadata {
-    /// False for a replica of another cluster, or one that was added after the copy from which the metadata was recovered.
+    /// False for a replica of another cluster, or one that was added after the copy from which the metadata
+    /// was recovered.
     pub(crate) fn may_have_placed(&self, id: u64, node: u64) -> bool {
         let has_other_use =
             |group: &Group| group.id == id || group.replicas.iter().any(|it| *it.0 != node && *it.1 == id);

@@ -33,8 +33,9 @@ impl Metadata {
 
     /// The number of replicas that the ranges should have, once `removed` is gone.
     ///
-    /// It rises as soon as enough nodes answer. It falls only to the number of the nodes that remain, and not below `size`.
-    /// The highest `size` counts, so that one node's leftover setting takes no replica from another node.
+    /// It rises as soon as enough nodes answer. It falls only to the number of the nodes that remain, and not
+    /// below `size`. The highest `size` counts, so that one node's leftover setting takes no replica from
+    /// another node.
     pub(crate) fn due_replicas(&self, removed: Option<u64>) -> usize {
         let sizes: Option<Vec<usize>> = self.remaining(removed).map(|member| member.size).collect();
         let Some(highest) = sizes.and_then(|sizes| sizes.into_iter().max()) else { return self.replicas };

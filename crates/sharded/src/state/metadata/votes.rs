@@ -33,7 +33,8 @@ impl Metadata {
         self.surplus(partition.id(), &self.listed_voters(partition)).is_none()
     }
 
-    /// A range that would have no majority after the removal of a replica, but has one with it or has no other copy.
+    /// A range that would have no majority after the removal of a replica, but has one with it or has no
+    /// other copy.
     pub(crate) fn doomed_range(&self) -> Option<PartitionId> {
         self.steps().find_map(|step| {
             let Step::RemoveReplica { partition, node } = step else { return None };

@@ -1,7 +1,7 @@
 //! Encodes the contents that leave a range, for a replica that may run another program.
 //!
-//! Under an exact schema, a program whose version is not committed adds its [`Author`] as one more field. An older program then
-//! knows that it may ignore the newer one's additions.
+//! Under an exact schema, a program whose version is not committed adds its [`Author`] as one more field. An
+//! older program then knows that it may ignore the newer one's additions.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A split in place. Each replica of the parent starts a replica of the new range from its own copy of the frozen state.
+//! A split in place. Each replica of the parent starts a replica of the new range from its own copy of the
+//! frozen state.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,8 @@ pub(crate) struct Offspring {
     pub(crate) voters: BTreeMap<u64, Option<u128>>,
 }
 
-/// A first snapshot is the byte [`FIRST_SNAPSHOT`], the length of this header (`u32`), the header and the frozen contents.
+/// A first snapshot is the byte [`FIRST_SNAPSHOT`], the length of this header (`u32`), the header and the
+/// frozen contents.
 #[derive(Serialize, Deserialize)]
 struct Header {
     keys: Span,

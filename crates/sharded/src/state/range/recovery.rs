@@ -167,7 +167,8 @@ impl<S: Shard> Range<S> {
 }
 
 impl Part {
-    /// Drops the keys before `start`, which a merge has brought back. It also proves that the contents decode.
+    /// Drops the keys before `start`, which a merge has brought back. It also proves that the contents
+    /// decode.
     pub(crate) fn starting_at<S: Shard>(self, start: Bytes) -> Result<Self, String> {
         let mut contents: Contents<S> = catch_panic("deserialize", || decode(&self.contents))?
             .map_err(|error| format!("the state does not decode from its own encoding: {error}"))?;
@@ -179,8 +180,8 @@ impl Part {
         Ok(Self { keys: Span { start, ..self.keys }, contents, ..self })
     }
 
-    /// Takes a copy through all that a restore at this application version does. It fails if a field is dropped. With
-    /// `may_roll_back`, a state of that version may have what a newer program has added.
+    /// Takes a copy through all that a restore at this application version does. It fails if a field is
+    /// dropped. With `may_roll_back`, a state of that version may have what a newer program has added.
     pub(crate) fn rehearse<S: Shard>(&self, version: u32, may_roll_back: bool) -> Result<S, String> {
         let own = self.application_version;
         if own > version {

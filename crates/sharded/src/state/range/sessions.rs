@@ -1,7 +1,8 @@
 //! Detects repeated commands. A split copies the table to both halves, and a merge joins two tables.
 //!
-//! The table is bounded without a wall clock. Each command carries the latest value of a logical clock that its client has
-//! seen. Evicting a session raises a floor above that value, and a command below the floor is refused.
+//! The table is bounded without a wall clock. Each command carries the latest value of a logical clock that
+//! its client has seen. Evicting a session raises a floor above that value, and a command below the floor is
+//! refused.
 
 use std::collections::BTreeMap;
 

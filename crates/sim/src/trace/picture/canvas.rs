@@ -95,8 +95,8 @@ impl Canvas {
             .text(format_args!(r#"class="{class}" transform="translate({x:.1} {y:.1}) rotate(90)""#), &text);
     }
 
-    /// Writes a label along an arrow, truncated to fit between two lifelines. Omits it if it would overlap another
-    /// label in every position.
+    /// Writes a label along an arrow, truncated to fit between two lifelines. Omits it if it would overlap
+    /// another label in every position.
     pub(super) fn label(&mut self, a: Point, b: Point, class: &str, text: &str) {
         let run = (b.0 - a.0).abs();
         let text = fit(text, run.clamp(60.0, 260.0) - 14.0, LETTER);

@@ -91,8 +91,8 @@ impl Layout {
         self.bottom = y + 14.0;
     }
 
-    /// Computes the intervals of uptime, roles and faults. Reads the whole trace, because they can start before the
-    /// picture.
+    /// Computes the intervals of uptime, roles and faults. Reads the whole trace, because they can start
+    /// before the picture.
     fn trace_lives(&mut self, records: &[Record]) {
         let mut up: BTreeMap<NodeId, (bool, f64)> = BTreeMap::new();
         let mut roles: BTreeMap<NodeId, (&'static str, f64)> = BTreeMap::new();

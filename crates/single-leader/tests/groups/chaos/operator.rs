@@ -180,7 +180,8 @@ impl Operator {
         self.run(1_600)
     }
 
-    /// The leader has corrupt records, a follower has missed writes, and another is dead. The clocks are days apart.
+    /// The leader has corrupt records, a follower has missed writes, and another is dead. The clocks are days
+    /// apart.
     fn damage_beside_a_dead_node(&mut self) -> Outcome {
         for node in 1..=self.nodes {
             let ahead = Duration::from_secs(86_400 * self.rng.range(0..400));

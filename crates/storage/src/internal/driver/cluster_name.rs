@@ -1,7 +1,7 @@
 //! Binds storage to a named cluster.
 //!
-//! The entry is the little-endian cluster ID and a byte that is 1 if the storage was first used without a name, with a
-//! checksum. Later versions may append fields. Earlier releases ignore it.
+//! The entry is the little-endian cluster ID and a byte that is 1 if the storage was first used without a
+//! name, with a checksum. Later versions may append fields. Earlier releases ignore it.
 
 use bytes::Bytes;
 use quorate_core::ClusterId;
@@ -56,7 +56,8 @@ impl ClusterName {
         self.is_adopted && self.unstored.is_some()
     }
 
-    /// The job that stores the name. An adopted name waits for a peer's answer, so that a mistyped one can be corrected.
+    /// The job that stores the name. An adopted name waits for a peer's answer, so that a mistyped one can be
+    /// corrected.
     pub fn due(&mut self, is_isolated: impl FnOnce() -> bool) -> Option<SyncedWrite> {
         let value = self.unstored.take_if(|_| !(self.is_adopted && is_isolated()))?;
         Some(SyncedWrite::new(STATE_NAME, value, || ()))

@@ -62,8 +62,8 @@ impl Compaction {
         self.replacement = None;
     }
 
-    /// Whether [`run`](Self::run) has work. Each compaction needs a third of the data removed since the last, which
-    /// bounds the bytes copied per byte removed.
+    /// Whether [`run`](Self::run) has work. Each compaction needs a third of the data removed since the last,
+    /// which bounds the bytes copied per byte removed.
     pub(super) fn is_due(&self, file: Option<&Watched>) -> bool {
         let is_oversized = |file: &Watched| {
             file.file.metadata().is_ok_and(|file| file.len() > FILE_RATIO_MAX * self.live + SLACK_BYTES)

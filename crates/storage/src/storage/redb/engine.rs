@@ -31,14 +31,16 @@ pub(super) struct Engine {
     pub(super) journal: Option<Journal>,
     /// Whether there is a batch that no sync has covered.
     is_dirty: bool,
-    /// Whether the last durable commit has batches. After a crash, redb rolls that commit back if it is corrupt.
+    /// Whether the last durable commit has batches. After a crash, redb rolls that commit back if it is
+    /// corrupt.
     is_unmarked: bool,
     has_failed: bool,
     pub(super) compaction: Compaction,
 }
 
 impl Engine {
-    /// Takes a database that has passed its integrity check. With `checkpoint_bytes`, batches go through a [`Journal`].
+    /// Takes a database that has passed its integrity check. With `checkpoint_bytes`, batches go through a
+    /// [`Journal`].
     pub(super) fn new(
         database: Database,
         file: Option<Watched>,
@@ -139,7 +141,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Commits a transaction with all that the journal has not written yet. After an error, the engine must not be used.
+    /// Commits a transaction with all that the journal has not written yet. After an error, the engine must
+    /// not be used.
     fn flush(&mut self, durability: Durability, pace: Pace) -> Result<(), Error> {
         let transaction = self.begin(durability)?;
         let batch = match &mut self.journal {

@@ -33,7 +33,8 @@ impl Watched {
         if metadata.len() == 0 {
             match Self::create(file, path, cache_bytes) {
                 Ok(Some(created)) => return Ok(created),
-                // The file is a mount point, or its directory is not writable, so only a creation in place is possible.
+                // The file is a mount point, or its directory is not writable, so only a creation in place is
+                // possible.
                 Err(Error::Io(error))
                     if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | ResourceBusy) => {}
                 Err(error) => return Err(error),
@@ -69,8 +70,8 @@ impl Watched {
         Ok((database, watched))
     }
 
-    /// Replaces the `empty` file with a new database, which is built under another name. redb writes its magic number last, and
-    /// would refuse the file of a process that was killed before that.
+    /// Replaces the `empty` file with a new database, which is built under another name. redb writes its
+    /// magic number last, and would refuse the file of a process that was killed before that.
     ///
     /// Returns `None` if another process has created the database meanwhile.
     fn create(empty: File, path: &Path, cache_bytes: usize) -> Result<Option<(Database, Self)>, Error> {
@@ -144,7 +145,8 @@ fn beside(path: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// Reads the "recovery required" flag, which follows the magic number in redb's file format. Only the log depends on it.
+/// Reads the "recovery required" flag, which follows the magic number in redb's file format. Only the log
+/// depends on it.
 fn was_left_open(mut file: &File) -> bool {
     let mut header = [0; 10];
     file.read_exact(&mut header).is_ok() && header[9] & 2 != 0

@@ -1,12 +1,12 @@
 //! A redo log in a table of the redb file, which makes a sync cheap.
 //!
-//! Writing a record in place copies its leaf page and the branch pages above it. With a journal, a sync only appends one
-//! [row] for all its records, and reads find those records in memory.
+//! Writing a record in place copies its leaf page and the branch pages above it. With a journal, a sync only
+//! appends one [row] for all its records, and reads find those records in memory.
 //!
-//! A checkpoint moves the records to their table in key order, so that neighbours share the write of a page. It takes a
-//! bounded step in each sync and each health check. When it has passed the last key, the rows from before its start are
-//! deleted. Later rows may repeat records that it has moved. That is harmless, because recovery reads all rows in order,
-//! and so ends with each key's newest record.
+//! A checkpoint moves the records to their table in key order, so that neighbours share the write of a page.
+//! It takes a bounded step in each sync and each health check. When it has passed the last key, the rows from
+//! before its start are deleted. Later rows may repeat records that it has moved. That is harmless, because
+//! recovery reads all rows in order, and so ends with each key's newest record.
 
 pub(super) mod row;
 
@@ -104,7 +104,8 @@ impl Journal {
         self.next_row == 0 && self.unwritten.row.is_empty() && self.unwritten.states.is_empty()
     }
 
-    /// Whether [`write_to`](Self::write_to) must be called before the next batch, which bounds the memory without syncs.
+    /// Whether [`write_to`](Self::write_to) must be called before the next batch, which bounds the memory
+    /// without syncs.
     pub(super) fn is_buffer_full(&self) -> bool {
         self.unwritten.bytes >= self.checkpoint_bytes / 8
     }
@@ -134,7 +135,8 @@ impl Journal {
     pub(super) fn add(&mut self, batch: &[Write]) -> Result<(), Error> {
         let encoded = row::encode(batch).ok_or(Error::ValueTooLarge(u32::MAX as usize))?;
         self.unwritten.row.extend_from_slice(&encoded);
-        // The caller's keys and records may be slices of large network buffers, which must not stay allocated.
+        // The caller's keys and records may be slices of large network buffers, which must not stay
+        // allocated.
         self.unwritten.bytes += self.index(encoded).expect("a row that was just encoded is valid");
         for write in batch {
             if let Write::State { name, value } = write {
@@ -156,8 +158,8 @@ impl Journal {
 
     /// Appends the unwritten records as one row, and takes a step of the checkpoint.
     ///
-    /// Returns a batch that the caller must apply to the tables in the same transaction. If that transaction fails, the
-    /// journal must not be used again.
+    /// Returns a batch that the caller must apply to the tables in the same transaction. If that transaction
+    /// fails, the journal must not be used again.
     pub(super) fn write_to(
         &mut self,
         transaction: &WriteTransaction,
@@ -182,7 +184,8 @@ impl Journal {
             self.checkpoint = Some(Checkpoint { end_row: self.next_row, next_key: first_key });
             self.appended_bytes = 0;
         }
-        // A checkpoint also moves the records that arrive ahead of it. At twice their rate, it ends before the next is due.
+        // A checkpoint also moves the records that arrive ahead of it. At twice their rate, it ends before
+        // the next is due.
         let step_bytes = match pace {
             Pace::WithWrites => 2 * bytes,
             Pace::Background => 2 * bytes + self.checkpoint_bytes / 64,
@@ -201,7 +204,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Moves about `bytes_max` of the checkpoint's records to `batch`. After the last one, deletes the rows that it covers.
+    /// Moves about `bytes_max` of the checkpoint's records to `batch`. After the last one, deletes the rows
+    /// that it covers.
     fn step(
         &mut self,
         transaction: &WriteTransaction,
@@ -236,8 +240,8 @@ impl Journal {
     }
 }
 
-/// What a change counts towards the journal's limits, in bytes. A small record also takes an entry in memory, and can make a
-/// checkpoint write a page.
+/// What a change counts towards the journal's limits, in bytes. A small record also takes an entry in memory,
+/// and can make a checkpoint write a page.
 fn cost(key: &Key, record: Option<&Bytes>) -> usize {
     row::size(key, record).max(256)
 }

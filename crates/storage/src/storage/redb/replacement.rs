@@ -1,10 +1,10 @@
 //! Compacts a database in bounded steps, by copying it to a new file that then takes its name.
 //!
-//! redb's own compaction reads all live pages in one exclusive call. It has no incremental form, and ordinary writes
-//! do not move pages towards the start of the file.
+//! redb's own compaction reads all live pages in one exclusive call. It has no incremental form, and ordinary
+//! writes do not move pages towards the start of the file.
 //!
-//! Records are copied in key order, and writes to keys that were copied already go to both files. The original is
-//! complete until the rename, and the copy is durable before it.
+//! Records are copied in key order, and writes to keys that were copied already go to both files. The
+//! original is complete until the rename, and the copy is durable before it.
 
 use std::fs::{self, File};
 

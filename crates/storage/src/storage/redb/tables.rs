@@ -7,8 +7,8 @@
 //! | `identity` | `()` | the store ID: 16 little-endian bytes in version 1, and a `u128` in version 2 |
 //! | `journal`, in version 2 | a sequence number | a [row](super::journal::row) of changes to `records` |
 //!
-//! A file has version 2 while it has a journal. Releases up to 0.1.3 would miss the records in the journal, and the other
-//! type of `identity` makes them refuse the file.
+//! A file has version 2 while it has a journal. Releases up to 0.1.3 would miss the records in the journal,
+//! and the other type of `identity` makes them refuse the file.
 
 use std::io;
 
@@ -17,7 +17,8 @@ use redb::{Database, Error, ReadTransaction, ReadableTable, TableDefinition, Tab
 
 use crate::Write;
 
-/// The total [sizes](size) of the records that a batch has stored, and of those that it has replaced or removed.
+/// The total [sizes](size) of the records that a batch has stored, and of those that it has replaced or
+/// removed.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Sizes {
     pub(super) stored: u64,

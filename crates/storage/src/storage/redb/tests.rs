@@ -168,7 +168,8 @@ fn damage_to_the_last_sync_is_reported_after_an_idle_node_crashes() {
 fn an_interrupted_creation_leaves_new_storage() {
     let directory = tempfile::tempdir().unwrap();
     let [path, creating] = ["a", "a.creating"].map(|name| directory.path().join(name));
-    // A directory under the temporary name interrupts the creation, which must not have touched the file itself.
+    // A directory under the temporary name interrupts the creation, which must not have touched the file
+    // itself.
     fs::create_dir(&creating).unwrap();
     let interrupted = Redb::open(&path);
     if cfg!(unix) {

@@ -1,7 +1,7 @@
 //! Verifies the pages that redb reads from an open file.
 //!
-//! redb checks its own checksums only while it opens the file. Later damage to a key or a branch page would hide a
-//! record, and the next write to that page would give the damage a valid checksum.
+//! redb checks its own checksums only while it opens the file. Later damage to a key or a branch page would
+//! hide a record, and the next write to that page would give the damage a valid checksum.
 
 use std::fs::File;
 use std::num::NonZeroU64;
@@ -15,7 +15,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::internal::LOG_TARGET;
 
-/// A file, and each page's checksum from its last write or else its first read. The integrity check makes that read.
+/// A file, and each page's checksum from its last write or else its first read. The integrity check makes
+/// that read.
 pub(super) struct VerifiedFile {
     file: FileBackend,
     checksums: Mutex<Vec<Option<NonZeroU64>>>,
@@ -40,7 +41,8 @@ impl VerifiedFile {
         checksums
     }
 
-    /// Undoes a single flipped bit. redb fails all calls after a read error, which would cost the whole replica.
+    /// Undoes a single flipped bit. redb fails all calls after a read error, which would cost the whole
+    /// replica.
     fn correct(&self, offset: u64, page: &mut [u8], expected: NonZeroU64) -> io::Result<()> {
         for bit in 0..page.len() * 8 {
             page[bit / 8] ^= 1 << (bit % 8);
@@ -54,7 +56,8 @@ impl VerifiedFile {
     }
 }
 
-// Only the header is accessed in parts of a page. redb verifies it, and reads it only while it opens the file.
+// Only the header is accessed in parts of a page. redb verifies it, and reads it only while it opens the
+// file.
 impl StorageBackend for VerifiedFile {
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.file.read(offset, out)?;

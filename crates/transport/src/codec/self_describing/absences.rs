@@ -1,4 +1,5 @@
-//! Finds the fields that a type has and a stored value lacks. After a rollback, those are what the newer program has removed.
+//! Finds the fields that a type has and a stored value lacks. After a rollback, those are what the newer
+//! program has removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,13 +9,15 @@ use super::encoder::Skipped;
 use super::error::Result;
 use super::field_counts::{Emptiness, FieldCounts};
 
-/// `kept` is a new encoding of what was decoded from `stored`. `skipped` has the fields that `skip_serializing_if` has left out of it.
+/// `kept` is a new encoding of what was decoded from `stored`. `skipped` has the fields that
+/// `skip_serializing_if` has left out of it.
 #[cold]
 pub(super) fn find(stored: &[u8], kept: &[u8], skipped: &Skipped, dropped: &mut Dropped) -> Result<()> {
     let before = FieldCounts::of(stored, &BTreeSet::new(), Emptiness::IsData)?;
     let after = FieldCounts::of(kept, &BTreeSet::new(), Emptiness::IsData)?;
 
-    // A field occurs in a value whether it is written or skipped. The author's type has it wherever this type does if it occurs as often.
+    // A field occurs in a value whether it is written or skipped. The author's type has it wherever this type
+    // does if it occurs as often.
     let author_skipped = dropped.author.as_ref().map(|author| author.skipped.clone());
     let missing_occurrences = |name: &str| {
         let author_skips =
@@ -53,7 +56,8 @@ pub(super) fn find(stored: &[u8], kept: &[u8], skipped: &Skipped, dropped: &mut 
 
     // Only a recorded author says which fields it has skipped too.
     let Some(author) = dropped.author.clone() else { return Ok(()) };
-    // An absent field may have a struct as its default, and that struct's skipped fields need no report of their own.
+    // An absent field may have a struct as its default, and that struct's skipped fields need no report of
+    // their own.
     let default_structs = after.structs_missing_from(&before);
     for &name in skipped.keys() {
         let is_known_gone = dropped.may_be_renamed || author.has_removed(name);

@@ -1,10 +1,15 @@
-//! Puts the stored fields that a type does not read back into a changed value. [`rewrite`](super::rewrite) defines the terms.
+//! Puts the stored fields that a type does not read back into a changed value. [`rewrite`](super::rewrite)
+//! defines the terms.
 //!
-//! - A field goes back into the struct at the same place: under the same field, map key, variant and position in a tuple.
+//! - A field goes back into the struct at the same place: under the same field, map key, variant and position
+//!   in a tuple.
 //! - The items of a list have no place, so an item keeps its fields if it is unchanged.
-//! - A deleted struct takes its fields along. If the change also adds a struct, that may be the same one, so the fields have no place.
-//! - A struct that `skip_serializing_if` leaves out is not deleted. It keeps its fields while it is unchanged.
-//! - A struct has moved if it is gone from its place, and an equal one has appeared at another. Its fields then have no place either.
+//! - A deleted struct takes its fields along. If the change also adds a struct, that may be the same one, so
+//!   the fields have no place.
+//! - A struct that `skip_serializing_if` leaves out is not deleted. It keeps its fields while it is
+//!   unchanged.
+//! - A struct has moved if it is gone from its place, and an equal one has appeared at another. Its fields
+//!   then have no place either.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -131,7 +136,8 @@ impl<'a> Carry<'_, 'a> {
                     self.require_no_unread_field(&entry.value)?;
                 }
                 Some(base) => self.delete(&entry.value, &base.value)?,
-                // The type ignores or skips this entry. If it writes the entry under another name, the result fails its check.
+                // The type ignores or skips this entry. If it writes the entry under another name, the result
+                // fails its check.
                 None if self.unread.first_in(&entry.value).is_some() => entries.push(entry.clone()),
                 None => {}
             }

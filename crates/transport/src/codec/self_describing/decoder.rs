@@ -1,6 +1,7 @@
 //! Turns tokens into serde's data model.
 //!
-//! The functions that recurse hold few locals, because a debug build gives each local its own place on the stack.
+//! The functions that recurse hold few locals, because a debug build gives each local its own place on the
+//! stack.
 
 mod access;
 
@@ -45,14 +46,17 @@ pub(super) fn decode<'de, T: Deserialize<'de>>(
 struct Decoder<'de> {
     reader: Reader<'de>,
     depth: Depth,
-    /// The last short string. Errors name it if it was a map key, as the fields of a struct with `flatten` are.
+    /// The last short string. Errors name it if it was a map key, as the fields of a struct with `flatten`
+    /// are.
     text: &'de str,
-    /// Whether structs are presented as sequences. Their stored names must then be the expected ones, in order.
+    /// Whether structs are presented as sequences. Their stored names must then be the expected ones, in
+    /// order.
     in_order: bool,
     dropped: Dropped,
     /// If the type has just ignored a value: whether that held data.
     ignored: Option<bool>,
-    /// Whether serde has ignored an undeclared field, or has copied fields into a buffer from which it drops them unseen.
+    /// Whether serde has ignored an undeclared field, or has copied fields into a buffer from which it drops
+    /// them unseen.
     is_doubtful: bool,
 }
 
@@ -182,7 +186,8 @@ impl<'de> Decoder<'de> {
         visitor.visit_map(VariantEntry { decoder: self, name, key_read: false })
     }
 
-    /// Reads the name of a variant that was stored as a map with one entry, as a `serde_json::Value` writes it back.
+    /// Reads the name of a variant that was stored as a map with one entry, as a `serde_json::Value` writes
+    /// it back.
     #[cold]
     fn key_as_variant(&mut self) -> Result<&'de str> {
         // The first field of a struct is no variant.

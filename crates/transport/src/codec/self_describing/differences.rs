@@ -1,7 +1,7 @@
 //! Lists the fields in which a stored value differs from its baseline.
 //!
-//! The baseline is what a type writes after it has read the stored value. A difference is not yet a loss: the type may know the
-//! field under an alias, or store its value in another form.
+//! The baseline is what a type writes after it has read the stored value. A difference is not yet a loss: the
+//! type may know the field under an alias, or store its value in another form.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,8 @@ use super::notes::Note;
 use super::token::Token;
 use super::tree::{Content, Entry, Node, by_key, in_order_of};
 
-/// Occurrences of one field that differ in the same way. The type treats them alike, so one test serves for all.
+/// Occurrences of one field that differ in the same way. The type treats them alike, so one test serves for
+/// all.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Difference<'a> {
     pub(super) field: &'a str,
@@ -29,7 +30,8 @@ pub(super) struct Difference<'a> {
 pub(super) enum Kind {
     /// The baseline lacks the field.
     Missing,
-    /// The baseline lacks the field, but needs no such field if the type reads it: the field is skipped or unset, or another has its value.
+    /// The baseline lacks the field, but needs no such field if the type reads it: the field is skipped or
+    /// unset, or another has its value.
     Dispensable,
     /// The baseline has another value.
     Changed,
@@ -49,8 +51,8 @@ impl Difference<'_> {
     }
 }
 
-/// The [offsets](Node::at) of each difference's values. They are in the baseline for [`Kind::Added`], and those of the baseline's
-/// structs for [`Kind::Skipped`].
+/// The [offsets](Node::at) of each difference's values. They are in the baseline for [`Kind::Added`], and
+/// those of the baseline's structs for [`Kind::Skipped`].
 pub(super) type Differences<'a> = BTreeMap<Difference<'a>, BTreeSet<usize>>;
 
 pub(super) fn find<'a>(stored: &Node<'a>, baseline: &Node<'a>) -> Differences<'a> {
@@ -112,7 +114,8 @@ impl<'a> Search<'a> {
             skipped = names;
         }
         let mut added = by_key(kept);
-        // The items of a set are in another order, so the stored struct may be of another variant than the baseline's.
+        // The items of a set are in another order, so the stored struct may be of another variant than the
+        // baseline's.
         let stored_tags =
             stored.iter().filter(|entry| added.get(&entry.key.hash).is_some_and(|kept| is_tag(kept)));
         let place = stored_tags.map(|entry| entry.value.hash).fold(path, u128::wrapping_add);
@@ -215,7 +218,8 @@ fn fields_of_keys<'t, 'a: 't>(entries: impl IntoIterator<Item = &'t Entry<'a>>) 
     fields
 }
 
-/// The sum of the hashes of a struct's tags, which is zero unless it is a variant of an enum with `#[serde(tag)]`.
+/// The sum of the hashes of a struct's tags, which is zero unless it is a variant of an enum with
+/// `#[serde(tag)]`.
 pub(super) fn tags(entries: &[Entry<'_>]) -> u128 {
     entries.iter().filter(|entry| is_tag(entry)).map(|entry| entry.value.hash).fold(0, u128::wrapping_add)
 }
@@ -224,7 +228,8 @@ fn is_tag(entry: &Entry<'_>) -> bool {
     matches!(entry.value.note, Some(Note::Tag))
 }
 
-/// The path below a field or variant. The key of a map is no part of a path, so all of a map's values have one.
+/// The path below a field or variant. The key of a map is no part of a path, so all of a map's values have
+/// one.
 fn step(path: u128, key: &Node<'_>) -> u128 {
     let name = if matches!(key.content, Content::Name(_)) { key.hash } else { 1 };
     path.rotate_left(7).wrapping_add(name)

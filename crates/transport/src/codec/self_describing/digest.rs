@@ -1,8 +1,8 @@
 //! A hash of serde's data model. Replicas of different releases compare it, so every constant here is frozen.
 //!
-//! Each value is hashed bottom-up to a [`Digest`]. Ordered items are combined with [`chain`]. Fields, map entries and the
-//! items of a set are summed, so that their order does not count. A struct leaves out its empty fields, so that adding a
-//! field changes no digest until the field is set.
+//! Each value is hashed bottom-up to a [`Digest`]. Ordered items are combined with [`chain`]. Fields, map
+//! entries and the items of a set are summed, so that their order does not count. A struct leaves out its
+//! empty fields, so that adding a field changes no digest until the field is set.
 
 use std::any::type_name;
 use std::fmt::{Display, Write};

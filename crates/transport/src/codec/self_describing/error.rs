@@ -91,7 +91,8 @@ impl Depth {
         self.open -= levels;
     }
 
-    /// Fails if a level was left open: a user's serde code ignored an error, so the position in the data is wrong.
+    /// Fails if a level was left open: a user's serde code ignored an error, so the position in the data is
+    /// wrong.
     pub(super) fn finish(&self) -> Result<()> {
         if self.open == 0 { Ok(()) } else { Err(Error::new("the type ignored an error in a nested value")) }
     }

@@ -1,9 +1,9 @@
 //! Counts the fields at each place in an encoded value, whatever the order of its maps and sets.
 //!
-//! The codec uses it to notice that a type no longer fits its stored data. It decodes a value, encodes the result again, and
-//! compares the counts of the two encodings. [`losses`](super::losses) looks for fields that have become rarer, and
-//! [`absences`](super::absences) for fields that have become more frequent. The bytes themselves cannot be compared, because
-//! a hash map's order changes.
+//! The codec uses it to notice that a type no longer fits its stored data. It decodes a value, encodes the
+//! result again, and compares the counts of the two encodings. [`losses`](super::losses) looks for fields
+//! that have become rarer, and [`absences`](super::absences) for fields that have become more frequent. The
+//! bytes themselves cannot be compared, because a hash map's order changes.
 //!
 //! Take `Team { users: [User { name: "Ada", age: 0 }, User { name: "Bo", age: 7 }] }`:
 //!
@@ -55,7 +55,8 @@ pub(super) struct Tally {
     is_overfull: bool,
 }
 
-/// One occurrence of a field. It has the positions that are needed to edit the field in a copy of the encoding.
+/// One occurrence of a field. It has the positions that are needed to edit the field in a copy of the
+/// encoding.
 #[derive(Clone, Default)]
 pub(super) struct Sample {
     /// The sum of the [hashes](shape_of) of all names in its struct.
@@ -72,7 +73,8 @@ pub(super) struct Sample {
     pub(super) is_unit_variant: bool,
 }
 
-/// Whether zero, `false`, `None` and empty values count as data. `IsData` also turns on the counts that only an exact schema needs.
+/// Whether zero, `false`, `None` and empty values count as data. `IsData` also turns on the counts that only
+/// an exact schema needs.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Emptiness {
     IsData,
@@ -85,13 +87,15 @@ impl Emptiness {
     }
 }
 
-/// What one field adds to its struct's shape. A shape is a sum, so subtracting this gives the shape without the field.
+/// What one field adds to its struct's shape. A shape is a sum, so subtracting this gives the shape without
+/// the field.
 pub(super) fn shape_of(name: &str) -> u64 {
     xxh3_64(name.as_bytes())
 }
 
 impl<'a> FieldCounts<'a> {
-    /// The value must be well-formed, which also bounds its depth. The sites in `left_out` count only for shapes.
+    /// The value must be well-formed, which also bounds its depth. The sites in `left_out` count only for
+    /// shapes.
     pub(super) fn of(bytes: &'a [u8], left_out: &BTreeSet<Site<'a>>, emptiness: Emptiness) -> Result<Self> {
         let reader = Reader::new(&bytes[PREFIX.len()..]);
         let mut counter = Counter {
@@ -203,8 +207,8 @@ impl<'a> Counter<'a, '_> {
         self.len - self.reader.remaining()
     }
 
-    /// Counts the fields of the next value, and returns whether it holds data. `path` is `None` inside a site that is left
-    /// out, where nothing is counted.
+    /// Counts the fields of the next value, and returns whether it holds data. `path` is `None` inside a site
+    /// that is left out, where nothing is counted.
     fn value(&mut self, path: Option<u64>) -> Result<bool> {
         self.reader.token().and_then(|token| self.value_after(token, path))
     }
@@ -233,7 +237,8 @@ impl<'a> Counter<'a, '_> {
         Ok(has_data || self.emptiness == Emptiness::IsData)
     }
 
-    /// Counts a struct or map, and returns whether it holds data. The keys of a map are data, unlike the names of a struct.
+    /// Counts a struct or map, and returns whether it holds data. The keys of a map are data, unlike the
+    /// names of a struct.
     fn map(&mut self, path: Option<u64>) -> Result<bool> {
         let mut fields = Vec::new();
         let mut has_data = false;
@@ -262,10 +267,11 @@ impl<'a> Counter<'a, '_> {
         Ok(has_data)
     }
 
-    /// Reads a key and its value. Returns the key if it is text, and a sample whose `tag` is the hash of this value. The caller
-    /// fills in the struct's shape and tag.
+    /// Reads a key and its value. Returns the key if it is text, and a sample whose `tag` is the hash of this
+    /// value. The caller fills in the struct's shape and tag.
     ///
-    /// A struct with `flatten` is stored as a map, so any text may be a field's name. A map's key is no part of a path, though.
+    /// A struct with `flatten` is stored as a map, so any text may be a field's name. A map's key is no part
+    /// of a path, though.
     fn entry(&mut self, path: Option<u64>) -> Result<(Option<&'a str>, Sample)> {
         let name_at = self.offset();
         let is_field = self.reader.is_at_name();

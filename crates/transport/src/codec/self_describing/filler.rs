@@ -7,7 +7,8 @@ use serde::de::{DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, Var
 
 use super::error::{Error, Result};
 
-/// Gives zero, `false`, `None`, empty collections and the first variant. It fails for a type that accepts none of those, such as a UUID.
+/// Gives zero, `false`, `None`, empty collections and the first variant. It fails for a type that accepts
+/// none of those, such as a UUID.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Filler {
     depth: u8,

@@ -1,7 +1,8 @@
-//! A hash of a type's fields, variants and options. Two programs' digests can be compared only if it is equal.
+//! A hash of a type's fields, variants and options. Two programs' digests can be compared only if it is
+//! equal.
 //!
-//! It is read from the type's `Deserialize`, so it does not depend on a value. Each pass descends to one nested type, notes
-//! what that asks for, and fails. The hash makes up no value of a user's type.
+//! It is read from the type's `Deserialize`, so it does not depend on a value. Each pass descends to one
+//! nested type, notes what that asks for, and fails. The hash makes up no value of a user's type.
 
 use std::any::type_name;
 use std::cell::Cell;
@@ -42,7 +43,8 @@ pub(super) fn of<T: DeserializeOwned>(version: u32) -> u64 {
     hash.finish()
 }
 
-/// What the type at `path` inside `T` asks its deserializer for. A path has the number of the child to take at each level.
+/// What the type at `path` inside `T` asks its deserializer for. A path has the number of the child to take
+/// at each level.
 pub(super) fn probe<T: DeserializeOwned>(path: &[usize], fill: Fill) -> Node {
     let found = Cell::new(Node::leaf(Kind::Hidden));
     let field_id = Cell::new(0);
@@ -52,7 +54,8 @@ pub(super) fn probe<T: DeserializeOwned>(path: &[usize], fill: Fill) -> Node {
     Node { field_id: field_id.get(), ..found.get() }
 }
 
-/// For which earlier elements of a tuple a probe makes up a value. The hash is frozen, so it keeps to the standard types.
+/// For which earlier elements of a tuple a probe makes up a value. The hash is frozen, so it keeps to the
+/// standard types.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Fill {
     StandardTypes,
@@ -79,7 +82,8 @@ pub(super) struct Node {
     pub(super) kind: Kind,
     pub(super) names: &'static [&'static str],
     pub(super) children: usize,
-    /// Whether a sequence is a set, or how many options a tuple has, because not all its elements can be reached.
+    /// Whether a sequence is a set, or how many options a tuple has, because not all its elements can be
+    /// reached.
     detail: u8,
     /// Identifies the type, which may be recursive. A variant's fields are reached only through their enum.
     pub(super) visitor: Option<&'static str>,
@@ -271,7 +275,8 @@ impl<'de> MapAccess<'de> for Child<'_> {
         let probe = self.once()?;
         match self.node.names.get(self.number) {
             Some(name) => {
-                // A derived `Deserialize` turns the name into a variant of a private enum, which has one for each field.
+                // A derived `Deserialize` turns the name into a variant of a private enum, which has one for
+                // each field.
                 let key = seed.deserialize(IntoDeserializer::<Error>::into_deserializer(*name))?;
                 let mut hash = Fingerprint::default();
                 std::mem::discriminant(&key).hash(&mut hash);

@@ -1,7 +1,8 @@
 //! Finds dropped fields by comparing a stored value with a new encoding of what was decoded from it.
 //!
-//! A decoder cannot see the fields that serde ignores inside `flatten`, `tag` and `untagged`. So a field is suspect if the new
-//! encoding has its data less often. Decoding an edited copy of the stored value then shows whether the type reads it.
+//! A decoder cannot see the fields that serde ignores inside `flatten`, `tag` and `untagged`. So a field is
+//! suspect if the new encoding has its data less often. Decoding an edited copy of the stored value then
+//! shows whether the type reads it.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +22,8 @@ pub(super) struct UserType<'a> {
     pub(super) keeps: &'a dyn Fn(&[u8]) -> Option<Vec<u8>>,
 }
 
-/// Replaces the decoder's findings in `dropped`. `skipped` has the fields that `skip_serializing_if` has left out of `kept`.
+/// Replaces the decoder's findings in `dropped`. `skipped` has the fields that `skip_serializing_if` has left
+/// out of `kept`.
 #[cold]
 pub(super) fn find(
     stored: &[u8],
@@ -97,8 +99,9 @@ impl<'a> Comparison<'a> {
         suspects.min_by_key(|(site, tally)| (!ignored.contains(site.1), tally.depth)).map(|(site, _)| *site)
     }
 
-    /// The samples of a field that one struct may have lost while another has gained it. The variants of a tagged enum, the elements
-    /// of a tuple and the structs beside `flatten` share a path, so the field's count does not fall then.
+    /// The samples of a field that one struct may have lost while another has gained it. The variants of a
+    /// tagged enum, the elements of a tuple and the structs beside `flatten` share a path, so the field's
+    /// count does not fall then.
     fn may_have_moved<'t>(
         &'t self,
         site @ (path, name): Site<'a>,
@@ -183,8 +186,8 @@ impl<'a> Comparison<'a> {
         !is_lost
     }
 
-    /// A copy of the stored value in which no usual type accepts this field. It wraps the field's value instead of replacing it,
-    /// because later bytes may refer to the names in it.
+    /// A copy of the stored value in which no usual type accepts this field. It wraps the field's value
+    /// instead of replacing it, because later bytes may refer to the names in it.
     fn with_invalid_value(&self, Sample { value, .. }: &Sample) -> Vec<u8> {
         let head = &self.stored[..value.start];
         let tail = &self.stored[value.end..];
@@ -195,7 +198,8 @@ impl<'a> Comparison<'a> {
         (self.user_type.decodes)(&self.with_invalid_value(sample))
     }
 
-    /// An untagged enum or a flattened option also accepts an invalid field, but by falling back to a value with other fields.
+    /// An untagged enum or a flattened option also accepts an invalid field, but by falling back to a value
+    /// with other fields.
     fn has_no_effect(&self, sample: &Sample) -> bool {
         let Some(kept) = (self.user_type.keeps)(&self.with_invalid_value(sample)) else { return false };
         let field_counts = FieldCounts::of(&kept, &BTreeSet::new(), Emptiness::IsData);
@@ -210,8 +214,8 @@ impl<'a> Comparison<'a> {
         self.fits(sample, name) == Some(true) && accepts_copy("") && !accepts_copy(name)
     }
 
-    /// Whether the type would read the value under this name. The stored name becomes the value of an unknown field, so there is no
-    /// answer for a struct that refuses those.
+    /// Whether the type would read the value under this name. The stored name becomes the value of an unknown
+    /// field, so there is no answer for a struct that refuses those.
     fn fits(&self, sample: &Sample, name: &str) -> Option<bool> {
         let head = &self.stored[..sample.name_at];
         let tail = &self.stored[sample.value.start..];

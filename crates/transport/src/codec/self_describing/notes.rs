@@ -7,7 +7,8 @@ pub(super) type Notes = BTreeMap<usize, Note>;
 
 #[derive(Debug)]
 pub(super) enum Note {
-    /// A struct, or the fields of a variant. Serde presents a struct with `flatten` as a map, which has no note.
+    /// A struct, or the fields of a variant. Serde presents a struct with `flatten` as a map, which has no
+    /// note.
     Struct {
         /// The name of the struct or enum.
         name: &'static str,

@@ -1,6 +1,7 @@
 //! Applies the removals that name their struct, such as `User.note`.
 //!
-//! The [field counts](super::field_counts) know no names of structs. So the declared fields are taken out of the encodings before the count.
+//! The [field counts](super::field_counts) know no names of structs. So the declared fields are taken out of
+//! the encodings before the count.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,8 @@
-//! Finds a struct that has a stored field that its type does not read, and lacks a field that its type writes.
+//! Finds a struct that has a stored field that its type does not read, and lacks a field that its type
+//! writes.
 //!
-//! A rename looks like that. The field would start again from its default, and each release would then change only its own copy.
+//! A rename looks like that. The field would start again from its default, and each release would then change
+//! only its own copy.
 
 use quorate_core::Schema;
 
@@ -35,7 +37,8 @@ impl<'a> Search<'_, 'a> {
     fn values(&self, stored: &Node<'a>, baseline: &Node<'a>) -> Option<Rename<'a>> {
         let baseline = baseline.inner();
         match (&stored.inner().content, &baseline.content) {
-            // The items of a set have no order by which to compare them. Each is kept whole, so none gets both names.
+            // The items of a set have no order by which to compare them. Each is kept whole, so none gets
+            // both names.
             _ if matches!(baseline.note, Some(Note::Set)) => None,
             (Content::Map(entries), Content::Map(kept)) if is_newtype(entries) == is_newtype(kept) => {
                 self.entries(entries, kept, baseline.struct_name())

@@ -1,8 +1,9 @@
 //! Encodes a changed value without losing the stored fields that its type does not read.
 //!
-//! Three encodings take part: the *stored* value, the *baseline* that the type writes after it has read that value, and the *changed*
-//! value. Each field in which the first two [differ](super::differences) is tested by decoding an edited copy of the stored value.
-//! The fields that the type does not read are then [put back](super::carry) into the changed value.
+//! Three encodings take part: the *stored* value, the *baseline* that the type writes after it has read that
+//! value, and the *changed* value. Each field in which the first two [differ](super::differences) is tested
+//! by decoding an edited copy of the stored value. The fields that the type does not read are then
+//! [put back](super::carry) into the changed value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -101,7 +102,8 @@ struct Findings<'a> {
 }
 
 impl Findings<'_> {
-    /// Such a field cannot be put back, because nothing shows whether the program has changed it or has moved its data.
+    /// Such a field cannot be put back, because nothing shows whether the program has changed it or has moved
+    /// its data.
     fn check_written(&self) -> Result<()> {
         let Some(field) = self.never_written else { return Ok(()) };
         Err(Error::new(format_args!(
@@ -116,7 +118,8 @@ fn examine<'a>(stored: &Node<'a>, baseline: &Reference<'_, 'a>, schema: Schema) 
     let mut findings = Findings::default();
     let mut undeclared = Vec::new();
     let mut tests = Tests { stored, baseline, left: TESTS_MAX, keys_left: KEYS_MAX };
-    // The fields inside a missing one come last, because they need no test if that field is unread or removed.
+    // The fields inside a missing one come last, because they need no test if that field is unread or
+    // removed.
     let mut unmatched = BTreeMap::new();
     for (difference, offsets) in differences::find(stored, baseline.value) {
         match difference.kind {
@@ -203,7 +206,8 @@ impl<'a> Tests<'_, 'a> {
         })
     }
 
-    /// Whether the type writes the same without the field. An alias has an effect, on the field that it stands for.
+    /// Whether the type writes the same without the field. An alias has an effect, on the field that it
+    /// stands for.
     fn has_no_effect(&mut self, offsets: &BTreeSet<usize>) -> Result<bool> {
         self.is_same_after(&|value| !offsets.contains(&value.at))
     }

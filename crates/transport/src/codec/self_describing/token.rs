@@ -36,7 +36,8 @@ pub(super) const RUN_SIGNED: u8 = 0xF5;
 pub(super) const RUN_F32: u8 = 0xFA;
 pub(super) const RUN_F64: u8 = 0xFB;
 
-/// No length needs nine bytes. So a length of that width can [mark](mark) a value, and each release still reads it.
+/// No length needs nine bytes. So a length of that width can [mark](mark) a value, and each release still
+/// reads it.
 const MARKED_LENGTH: u8 = UNSIGNED + 8;
 
 /// Longer names are not interned, which bounds the text that one byte of input can stand for.
@@ -507,7 +508,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Copies an encoded value, and writes the length of its first name or string in nine bytes. `None` if it has neither.
+/// Copies an encoded value, and writes the length of its first name or string in nine bytes. `None` if it has
+/// neither.
 pub(super) fn mark(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut reader = Reader::new(bytes.strip_prefix(&PREFIX)?);
     loop {

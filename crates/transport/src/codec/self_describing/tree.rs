@@ -27,7 +27,8 @@ pub(super) enum Content<'a> {
     Scalar(Token<'a>),
     /// The name of a field or variant.
     Name(&'a str),
-    /// The bytes of a value without names. A list of numbers stays in this form, which saves a node for each number.
+    /// The bytes of a value without names. A list of numbers stays in this form, which saves a node for each
+    /// number.
     Encoded(&'a [u8]),
     Some(Box<Node<'a>>),
     Variant(Box<Entry<'a>>),
@@ -56,7 +57,8 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// The variant that an enum reads here. A `serde_json::Value` writes a variant back as a map with one entry.
+    /// The variant that an enum reads here. A `serde_json::Value` writes a variant back as a map with one
+    /// entry.
     pub(super) fn as_variant(&self) -> Option<&Entry<'a>> {
         match &self.inner().content {
             Content::Variant(variant) => Some(variant),
@@ -92,8 +94,8 @@ impl<'a> Node<'a> {
         })
     }
 
-    /// Calls `keeps` with the value of each field and map entry. It can change that value, or return false to remove the entry.
-    /// The hashes stay those of the unedited value.
+    /// Calls `keeps` with the value of each field and map entry. It can change that value, or return false to
+    /// remove the entry. The hashes stay those of the unedited value.
     pub(super) fn edit_entries(&mut self, keeps: &impl Fn(&mut Self) -> bool) {
         match &mut self.content {
             Content::Some(inner) => inner.edit_entries(keeps),
@@ -187,7 +189,8 @@ pub(super) fn by_key<'t, 'a>(entries: &'t [Entry<'a>]) -> BTreeMap<u128, &'t Ent
     entries.iter().map(|entry| (entry.key.hash, entry)).collect()
 }
 
-/// Sorts the items of a set so that each is at the position of its hash in `hashes`. The other items fill the gaps.
+/// Sorts the items of a set so that each is at the position of its hash in `hashes`. The other items fill the
+/// gaps.
 pub(super) fn in_order_of<'t, 'a>(hashes: &[u128], items: &'t [Node<'a>]) -> Vec<&'t Node<'a>> {
     assert_eq!(hashes.len(), items.len(), "each item needs a position");
     let mut unused = BTreeMap::<u128, VecDeque<&Node<'a>>>::new();

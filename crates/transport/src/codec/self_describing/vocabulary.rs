@@ -1,4 +1,5 @@
-//! Describes a type's fields and variants, and compares an encoded value with the description of another program's type.
+//! Describes a type's fields and variants, and compares an encoded value with the description of another
+//! program's type.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

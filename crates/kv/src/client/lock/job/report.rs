@@ -6,7 +6,8 @@ use quorate_driver::handle::{Observer, Publisher};
 
 use crate::Revision;
 
-/// The state of a [`Runner`](super::Runner). All but `failure` is empty while another process holds the job's lock.
+/// The state of a [`Runner`](super::Runner). All but `failure` is empty while another process holds the job's
+/// lock.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct JobStatus {
@@ -18,7 +19,8 @@ pub struct JobStatus {
     pub is_overdue: bool,
     /// The last successful run of an interval job, in any process.
     pub last_success: Option<Success>,
-    /// A problem that the last run in this process has reported although it succeeded, such as an old backup that it cannot delete.
+    /// A problem that the last run in this process has reported although it succeeded, such as an old backup
+    /// that it cannot delete.
     pub warning: Option<String>,
 }
 

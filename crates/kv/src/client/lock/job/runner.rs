@@ -21,10 +21,11 @@ use super::{Job, Run};
 use crate::lock::Lock;
 use crate::{Error, Kv};
 
-/// This process's part in a [`Job`]. It stops at [`Handle::shutdown`], or when all its clones have been dropped.
+/// This process's part in a [`Job`]. It stops at [`Handle::shutdown`], or when all its clones have been
+/// dropped.
 ///
-/// It waits through outages of the store. It stops with [`Stop::Failed`] if the store has stopped, refuses its credential, or was
-/// replaced by another cluster.
+/// It waits through outages of the store. It stops with [`Stop::Failed`] if the store has stopped, refuses
+/// its credential, or was replaced by another cluster.
 #[derive(Clone, Debug)]
 pub struct Runner {
     name: Arc<str>,
@@ -73,7 +74,8 @@ impl Handle for Runner {
         self.observer.events()
     }
 
-    /// Fails during the pause after a failure, and while a run is [overdue](super#failures). A runner that waits for the lock is healthy.
+    /// Fails during the pause after a failure, and while a run is [overdue](super#failures). A runner that
+    /// waits for the lock is healthy.
     fn health(&self) -> Result<(), Unhealthy> {
         self.task.health()?;
         let status = self.status();
@@ -148,7 +150,8 @@ impl Worker {
         // The pause keeps the lock, so a failing task is not retried at once by each other process.
         self.pause_after(end, backoff).await;
         self.reporter.released();
-        // A lease outlasts an outage, and would block the next holder. At a shutdown, the drop releases the lock.
+        // A lease outlasts an outage, and would block the next holder. At a shutdown, the drop releases the
+        // lock.
         let _ = self.unless_shutdown(lock.release_through_outages()).await;
     }
 
@@ -200,7 +203,8 @@ impl Worker {
                 Err(full @ Error::Full { .. }) => full,
                 Err(error) => return Err(failed(error)),
             };
-            // Giving the lock up would repeat the run, so this process keeps the schedule until the store takes a record.
+            // Giving the lock up would repeat the run, so this process keeps the schedule until the store
+            // takes a record.
             self.reporter.failed(format!("cannot record a successful run: {full}"));
             self.unless_shutdown(sleep_until(next_due.min(Instant::now() + backoff.next_pause()))).await?;
             self.reporter.resumed();

@@ -41,7 +41,8 @@ pub(super) struct EndedRun {
     pub(super) ended: Instant,
 }
 
-/// The last successful run. Before the first, it has the number 0 and the time at which the job first started.
+/// The last successful run. Before the first, it has the number 0 and the time at which the job first
+/// started.
 #[derive(Clone, Copy, PartialEq, Debug)]
 struct Record {
     number: u64,
@@ -126,7 +127,8 @@ impl Schedule<'_> {
         }
     }
 
-    /// A record whose next run is due when the timer ends, for a job that is new or was last run by release 0.1.4.
+    /// A record whose next run is due when the timer ends, for a job that is new or was last run by release
+    /// 0.1.4.
     async fn record_from_timer(&self, number: u64, now: Duration) -> Result<Record, Error> {
         let timer = through_outages(|| self.kv.get(self.job.key("timer"))).await?;
         let mut remaining = Duration::ZERO;

@@ -1,7 +1,7 @@
 //! Reclaims the space of dead values.
 //!
-//! Removing each replaced value at once would rewrite a random block for each put. Instead, a segment of consecutive values
-//! lists its dead ones, and is rewritten without them once they are a third of its bytes.
+//! Removing each replaced value at once would rewrite a random block for each put. Instead, a segment of
+//! consecutive values lists its dead ones, and is rewritten without them once they are a third of its bytes.
 
 use std::collections::BTreeMap;
 
@@ -58,8 +58,9 @@ impl<'a> Segments<'a> {
         segment.dead.push(pointer.number % SEGMENT_VALUES);
     }
 
-    /// Stores the changes. It then frees as many bytes as this write has stored or has left dead, if enough segments are
-    /// worth it. So dead values do not pile up, and the work is at most twice that of the write itself.
+    /// Stores the changes. It then frees as many bytes as this write has stored or has left dead, if enough
+    /// segments are worth it. So dead values do not pile up, and the work is at most twice that of the write
+    /// itself.
     pub(super) fn finish(mut self, values: &mut Table<'_>) -> Result<(), redb::Error> {
         let mut stored_bytes = 0;
         let mut dead_bytes = 0;

@@ -14,7 +14,8 @@ use crate::types::wire::{Reader, Wire, wire_struct};
 /// How far a file's value log has come. A file without one is in format 2.
 pub(in crate::store::disk) struct Position {
     next_number: u64,
-    /// The rows from this key on may date from format 2, and so hold their values. `None` once all are converted.
+    /// The rows from this key on may date from format 2, and so hold their values. `None` once all are
+    /// converted.
     unconverted: Option<Bytes>,
 }
 
@@ -101,7 +102,8 @@ impl<'a> KeyWriter<'a> {
         Ok(self.position)
     }
 
-    /// redb merges leaves only at a removal. Replacing each value in place would leave a page for every few pointers.
+    /// redb merges leaves only at a removal. Replacing each value in place would leave a page for every few
+    /// pointers.
     fn reinsert(&mut self, rows: &[(RowKey, Vec<u8>)]) -> Result<(), redb::Error> {
         for (key, _) in rows {
             self.keys.remove(&key[..])?;

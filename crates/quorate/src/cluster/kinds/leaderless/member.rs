@@ -105,7 +105,8 @@ impl Service for Leaderless {
         if !self.is_needed(&view) || !self.may_leave(&view, self.node) {
             return;
         }
-        // The members complete a change that they have agreed on, so the caller can check its own deadline meanwhile.
+        // The members complete a change that they have agreed on, so the caller can check its own deadline
+        // meanwhile.
         match timeout(HAND_OVER_TIMEOUT, self.store.remove_node(self.node)).await {
             Ok(Ok(_)) => tracing::info!(
                 service = self.service,

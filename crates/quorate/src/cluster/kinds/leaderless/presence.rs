@@ -1,7 +1,8 @@
 //! Keeps a restore from starting a second store beside another one.
 //!
-//! A restored node is the only member of a new store, so two of them would never meet. Each node that has a store or restores one
-//! therefore answers a question. A node answers before it asks, so of two nodes that restore at once, at least one finds the other.
+//! A restored node is the only member of a new store, so two of them would never meet. Each node that has a
+//! store or restores one therefore answers a question. A node answers before it asks, so of two nodes that
+//! restore at once, at least one finds the other.
 
 use std::time::Duration;
 

@@ -3,7 +3,8 @@
 use quorate_replication::quorum::{Config, KeyspaceConflict, KeyspaceId};
 use quorate_replication::storage::Recovered;
 
-/// The settings of a leaderless store, for [`Cluster::quorum_with`](crate::Cluster::quorum_with). Give all nodes the same.
+/// The settings of a leaderless store, for [`Cluster::quorum_with`](crate::Cluster::quorum_with). Give all
+/// nodes the same.
 #[derive(Clone, Debug)]
 pub struct QuorumSettings {
     pub(super) config: Config,
@@ -17,9 +18,10 @@ impl QuorumSettings {
 
     /// Sets the number of replicas of each key, from 1 to 15. By default it is `size`, up to three.
     ///
-    /// A store with fewer replicas raises their number as soon as it has enough members. To lower the number, deploy the new
-    /// setting to all nodes, and then call `Store::set_replicas`. A causal keyspace, set, map or counter with over three replicas needs a
-    /// lower `record_bytes_max` in the [config](Self::config_mut).
+    /// A store with fewer replicas raises their number as soon as it has enough members. To lower the number,
+    /// deploy the new setting to all nodes, and then call `Store::set_replicas`. A causal keyspace, set, map
+    /// or counter with over three replicas needs a lower `record_bytes_max` in the
+    /// [config](Self::config_mut).
     #[doc(alias = "replication factor")]
     pub fn set_replicas(&mut self, replicas: u8) {
         self.config.view.replicas = replicas;
@@ -27,17 +29,18 @@ impl QuorumSettings {
 
     /// Lets the node start without a keyspace of which it has records. It does nothing if the node has none.
     ///
-    /// An operator can do the same without a new build, as a rollback needs: list the keyspace's name or number in
-    /// [`removing`](crate::cluster::Config::removing).
+    /// An operator can do the same without a new build, as a rollback needs: list the keyspace's name or
+    /// number in [`removing`](crate::cluster::Config::removing).
     ///
-    /// The records stay on disk, and a later release that lists the keyspace again finds them. They are not copied or backed up
-    /// meanwhile, so a change of the members can lose them.
+    /// The records stay on disk, and a later release that lists the keyspace again finds them. They are not
+    /// copied or backed up meanwhile, so a change of the members can lose them.
     #[doc(alias = "drop keyspace")]
     pub fn retire_keyspace(&mut self, keyspace: impl Into<KeyspaceId>) {
         self.retired.push(keyspace.into());
     }
 
-    /// The store's other settings, such as `tombstones_after` and `value_bytes_max`. Leave `node`, `view` and `start` as they are.
+    /// The store's other settings, such as `tombstones_after` and `value_bytes_max`. Leave `node`, `view` and
+    /// `start` as they are.
     pub fn config_mut(&mut self) -> &mut Config {
         &mut self.config
     }

@@ -1,4 +1,5 @@
-//! The warnings: what an operator should know about a cluster that may be healthy. A rolling restart passes through several of them.
+//! The warnings: what an operator should know about a cluster that may be healthy. A rolling restart passes
+//! through several of them.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -18,8 +18,8 @@ struct Run {
 }
 
 impl Backlog {
-    /// Adds entries up to `last`, unless they would exceed `max`. An empty backlog accepts any size, or an entry above
-    /// the limit could never be appended.
+    /// Adds entries up to `last`, unless they would exceed `max`. An empty backlog accepts any size, or an
+    /// entry above the limit could never be appended.
     pub(super) fn reserve(&mut self, last: Index, bytes: usize, max: usize) -> bool {
         if self.bytes > 0 && self.bytes + bytes > max {
             return false;

@@ -46,7 +46,8 @@ pub(crate) fn append_received(
         let hint = state.log.last_possible_match(previous.index, previous.term);
         return state.send_after_hard_state(from, Payload::AppendRejected { previous: previous.index, hint });
     }
-    // 3. Only a conflicting entry truncates the log. A delayed copy of an older append must not, because it would drop
+    // 3. Only a conflicting entry truncates the log. A delayed copy of an older append must not, because it
+    //    would drop
     // entries that this node has acknowledged.
     let known = entries.iter().take_while(|entry| state.log.contains(entry.id)).count();
     if let Some(first_new) = entries.get(known) {
@@ -73,8 +74,8 @@ pub(crate) fn append_received(
     state.send_after_sync(from, Payload::AppendAccepted { matched });
 }
 
-/// Raises the commit index to an entry that the leader names, if the log has that entry. The notice names the term too, because
-/// a replaced disk may hold another entry at that index.
+/// Raises the commit index to an entry that the leader names, if the log has that entry. The notice names the
+/// term too, because a replaced disk may hold another entry at that index.
 pub(crate) fn commit_received(state: &mut State, id: EntryId) {
     if state.log.contains(id) {
         state.commit_to(id.index);

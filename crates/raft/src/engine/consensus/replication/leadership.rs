@@ -1,4 +1,5 @@
-//! What a leader knows about its term and its peers. Other parts can read a peer's progress, but not change it.
+//! What a leader knows about its term and its peers. Other parts can read a peer's progress, but not change
+//! it.
 
 use quorate_core::{NodeId, Time};
 
@@ -60,7 +61,8 @@ impl Leadership {
         self.peers.get_or_insert_with(node, || Progress::new(last));
     }
 
-    /// Drops the peers that were also removed at the previous call. The delay lets their open calls be answered.
+    /// Drops the peers that were also removed at the previous call. The delay lets their open calls be
+    /// answered.
     pub(crate) fn drop_removed_peers(&mut self, is_removed: impl Fn(NodeId) -> bool) {
         self.peers.retain(|node, peer| {
             let was_removed = peer.removed;
@@ -69,7 +71,8 @@ impl Leadership {
         });
     }
 
-    /// The highest value that a quorum has reached, such as a matched index or a heartbeat round. `own` is the leader's value.
+    /// The highest value that a quorum has reached, such as a matched index or a heartbeat round. `own` is
+    /// the leader's value.
     pub(crate) fn quorum_value(&self, state: &State, own: u64, of_peer: impl Fn(&Progress) -> u64) -> u64 {
         state.configuration().quorum_value(|node| {
             if node == state.node() {
@@ -85,7 +88,8 @@ impl Leadership {
         self.quorum_value(state, 1, |peer| peer.is_reachable(state).into()) == 1
     }
 
-    /// Whether nothing can be committed until a peer has installed a snapshot. A new leader first gives all peers time to answer.
+    /// Whether nothing can be committed until a peer has installed a snapshot. A new leader first gives all
+    /// peers time to answer.
     pub(crate) fn quorum_needs_snapshot(&self, state: &State) -> bool {
         state.now.since(self.elected) >= state.config.election_timeout_max
             && self.reaches_quorum(state)
@@ -99,7 +103,8 @@ impl Leadership {
         self.catch_up_index = self.catch_up_index.max(commit);
     }
 
-    /// Unlike [`is_caught_up`](Self::is_caught_up), it holds for a distant peer also just after a quorum check.
+    /// Unlike [`is_caught_up`](Self::is_caught_up), it holds for a distant peer also just after a quorum
+    /// check.
     pub(crate) fn keeps_up(&self, state: &State, peer: &Progress) -> bool {
         peer.is_reachable(state) && !peer.receives_snapshot() && peer.matched >= self.keep_up_index
     }

@@ -59,7 +59,8 @@ struct SentAppend {
     at: Time,
 }
 
-/// A snapshot for a quarantined peer. It travels beside the entries, so that the peer still counts for commits.
+/// A snapshot for a quarantined peer. It travels beside the entries, so that the peer still counts for
+/// commits.
 #[derive(Clone, Debug)]
 pub(super) struct Rebuild {
     pub(super) transfer: Transfer,
@@ -79,7 +80,8 @@ pub(super) enum Mode {
 }
 
 impl Progress {
-    /// A new leader assumes that the peer has its whole log, and knows of nothing that matches (Raft, figure 2).
+    /// A new leader assumes that the peer has its whole log, and knows of nothing that matches (Raft, figure
+    /// 2).
     pub(super) fn new(last: Index) -> Self {
         Self {
             matched: 0,

@@ -26,7 +26,8 @@ fn transfer(state: &mut State, to: NodeId) -> Option<&mut Transfer> {
     peer(state, to)?.transfer()
 }
 
-/// Starts to send a snapshot from index `floor` on to a quarantined peer, once there is one. A repeated request checks for loss.
+/// Starts to send a snapshot from index `floor` on to a quarantined peer, once there is one. A repeated
+/// request checks for loss.
 pub(crate) fn rebuild_requested(state: &mut State, hooks: &impl Hooks, to: NodeId, floor: Index) {
     let now = state.now;
     let timeout = state.config.election_timeout_min;
@@ -91,7 +92,8 @@ fn has_room(state: &mut State, to: NodeId) -> bool {
     transfer(state, to).is_some_and(|transfer| transfer.has_room(messages_max, bytes_max))
 }
 
-/// Release 0.1.1 drops the chunks that arrive while it stores a part, so a follower must ask for more than one.
+/// Release 0.1.1 drops the chunks that arrive while it stores a part, so a follower must ask for more than
+/// one.
 pub(crate) fn snapshot_window_received(state: &mut State, from: NodeId, bytes: u64) {
     if let Some(transfer) = transfer(state, from) {
         transfer.peer_window = bytes;

@@ -1,7 +1,8 @@
 //! Decides when to take a snapshot, and how much of the log to keep behind it.
 //!
-//! The `snapshot_keep_*` settings give the usual length. While a member lacks older entries, the log keeps those too, up to an eighth
-//! of the state's size. Followers do the same, because one of them may lead when that member returns.
+//! The `snapshot_keep_*` settings give the usual length. While a member lacks older entries, the log keeps
+//! those too, up to an eighth of the state's size. Followers do the same, because one of them may lead when
+//! that member returns.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -34,7 +35,8 @@ pub(crate) struct Compaction {
     total: u64,
     /// Earlier values of `total`, by index, as far back as the log may be kept.
     samples: VecDeque<(Index, u64)>,
-    /// On a follower: the index through which to discard the log if the leader reports that no member lacks those entries.
+    /// On a follower: the index through which to discard the log if the leader reports that no member lacks
+    /// those entries.
     unconfirmed_discard: Option<Index>,
     /// Followers that have installed the current snapshot.
     catching_up: BTreeSet<NodeId>,
@@ -46,7 +48,8 @@ impl Compaction {
         self.bytes_since = config.snapshot_after_bytes.min(u64::MAX / 2);
     }
 
-    /// The size of the database, or else of the snapshot and the later entries. A restart forgets a snapshot's size.
+    /// The size of the database, or else of the snapshot and the later entries. A restart forgets a
+    /// snapshot's size.
     #[cfg(all(feature = "driver", feature = "typed"))]
     pub(crate) fn state_bytes(&self, state: &State) -> Option<u64> {
         if state.driver.is_on_disk {
@@ -96,7 +99,8 @@ impl Compaction {
         self.samples.get(position).map(|(index, _)| *index)
     }
 
-    /// The most bytes of entries to keep for a member that lacks them. It bounds the log if that member never returns.
+    /// The most bytes of entries to keep for a member that lacks them. It bounds the log if that member never
+    /// returns.
     fn catch_up_bytes_max(&self, state: &State) -> u64 {
         if state.config.limits_retention() {
             return 0;
@@ -122,8 +126,8 @@ impl Compaction {
         through.min(oldest.max(replicated))
     }
 
-    /// On a follower: discards the entries that it has kept for other members, unless the leader's report shows that one lacks them.
-    /// After a lost report, they stay until the next snapshot.
+    /// On a follower: discards the entries that it has kept for other members, unless the leader's report
+    /// shows that one lacks them. After a lost report, they stay until the next snapshot.
     pub(crate) fn leader_reported(&mut self, state: &mut State, report: &Report) {
         let Some(through) = self.unconfirmed_discard.take() else { return };
         // The lag counts from the leader's commit index, which is at least this node's.
@@ -176,7 +180,8 @@ impl Compaction {
         if !may_start || !self.start(state, applying) {
             return;
         }
-        // The entries since the previous snapshot stay, so that a new leader can serve a follower that lags a little.
+        // The entries since the previous snapshot stay, so that a new leader can serve a follower that lags a
+        // little.
         let mut unneeded = state.log.snapshot().index;
         if let Some(leadership) = state.leadership() {
             for peer in leadership.peers().values() {
@@ -203,8 +208,8 @@ impl Compaction {
         })
     }
 
-    /// Starts a snapshot at the last entry that was handed to the state machine. Returns false if a snapshot or a
-    /// restore is in progress.
+    /// Starts a snapshot at the last entry that was handed to the state machine. Returns false if a snapshot
+    /// or a restore is in progress.
     pub(crate) fn start(&mut self, state: &mut State, applying: &Applying) -> bool {
         if !self.can_start(applying) {
             return false;
@@ -243,7 +248,8 @@ impl Compaction {
         self.wants_data = false;
     }
 
-    /// Stores a finished snapshot, and discards the log behind it. Returns false if the snapshot is out of date.
+    /// Stores a finished snapshot, and discards the log behind it. Returns false if the snapshot is out of
+    /// date.
     pub(super) fn finish(
         &mut self,
         state: &mut State,
@@ -279,8 +285,8 @@ impl Compaction {
         true
     }
 
-    /// Discards entries that the snapshot covers, unless a reachable peer is about to get them. Returns whether they are
-    /// gone.
+    /// Discards entries that the snapshot covers, unless a reachable peer is about to get them. Returns
+    /// whether they are gone.
     pub(crate) fn discard_unless_needed(&self, state: &mut State, through: Index) -> bool {
         if through <= state.log.before().index {
             return true;

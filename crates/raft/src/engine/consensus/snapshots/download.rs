@@ -209,7 +209,8 @@ impl Incoming {
     }
 }
 
-/// Whether a snapshot at this index has nothing to add: its entries are committed here, and no rebuild needs it.
+/// Whether a snapshot at this index has nothing to add: its entries are committed here, and no rebuild needs
+/// it.
 fn is_redundant(state: &State, hooks: &impl Hooks, index: Index) -> bool {
     index <= state.log.commit() && hooks.rebuild_from().is_none_or(|from| index < from)
 }

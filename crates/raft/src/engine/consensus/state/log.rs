@@ -8,8 +8,8 @@ use crate::types::entry::{Entry, EntryId, Index, Term};
 use crate::types::error::ConfigError;
 use crate::types::membership::Configuration;
 
-/// The term boundaries and configurations of the whole log, and a bounded cache of its newest entries. Older entries
-/// must be loaded from storage.
+/// The term boundaries and configurations of the whole log, and a bounded cache of its newest entries. Older
+/// entries must be loaded from storage.
 #[derive(Clone, Debug)]
 pub(crate) struct LogView {
     /// The last discarded entry.
@@ -25,7 +25,8 @@ pub(crate) struct LogView {
     stable: Index,
     /// The writes in flight, oldest first.
     writes: VecDeque<PendingWrite>,
-    /// `commitIndex` in the paper. It is not durable: after a restart, a node learns it again from its leader.
+    /// `commitIndex` in the paper. It is not durable: after a restart, a node learns it again from its
+    /// leader.
     commit: Index,
     /// The last entry of the newest snapshot, written or being written.
     snapshot: EntryId,

@@ -62,7 +62,8 @@ impl State {
         self.event(Event::Refused { from, reason });
     }
 
-    /// Tells the receiver which cluster this is, which of its stores is meant, and what that store has acknowledged.
+    /// Tells the receiver which cluster this is, which of its stores is meant, and what that store has
+    /// acknowledged.
     fn header(&self, to: NodeId) -> Header {
         let progress = self.leadership().and_then(|leadership| leadership.peer(to));
         let matched = progress.map_or(0, |peer| peer.matched);
@@ -80,8 +81,9 @@ impl State {
         }
     }
 
-    /// The header of a Raft message. A leader's durable log fences a single-node cluster, so the leader does not
-    /// claim one towards a new member that has never answered. Its hellos still tell the two clusters apart.
+    /// The header of a Raft message. A leader's durable log fences a single-node cluster, so the leader does
+    /// not claim one towards a new member that has never answered. Its hellos still tell the two clusters
+    /// apart.
     fn raft_header(&self, to: NodeId) -> Header {
         let header = self.header(to);
         let Some(leadership) = self.leadership() else { return header };

@@ -1,7 +1,8 @@
-//! The jobs of the state machine's task that may block: flushes, snapshots, restores, backups, checks and cold reads.
+//! The jobs of the state machine's task that may block: flushes, snapshots, restores, backups, checks and
+//! cold reads.
 //!
-//! Each takes the state machine, because that may move to the blocking pool, and gives it back. A job that meets corruption has no
-//! result, and [`Worker::run_blocking`] has then reported the damage.
+//! Each takes the state machine, because that may move to the blocking pool, and gives it back. A job that
+//! meets corruption has no result, and [`Worker::run_blocking`] has then reported the damage.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,8 +62,8 @@ impl Worker {
         }
     }
 
-    /// Runs a read and those queued directly behind it, which share a trip to the blocking pool. They all see the same
-    /// state, so they can overlap while they wait for a disk.
+    /// Runs a read and those queued directly behind it, which share a trip to the blocking pool. They all see
+    /// the same state, so they can overlap while they wait for a disk.
     async fn read_batch(&mut self, mut applier: Box<AnyApplier>, first: ReadJob) -> AfterJob {
         let reads = self.take_read_batch(first);
         let threads = if self.inline { 1 } else { applier.read_threads() };
@@ -191,7 +192,8 @@ impl Worker {
         Ok(applier)
     }
 
-    /// Backs up a state that a majority contradicts. The task waits, because the rebuild is queued behind this job.
+    /// Backs up a state that a majority contradicts. The task waits, because the rebuild is queued behind
+    /// this job.
     async fn keep_contradicted(&mut self, applier: Box<AnyApplier>, lineage: Vec<Instance>) -> AfterJob {
         let snapshots = self.snapshots.clone();
         let back_up = move |applier: &mut AnyApplier| back_up_contradicted(applier, &lineage, &snapshots);
@@ -202,7 +204,8 @@ impl Worker {
         Ok(applier)
     }
 
-    /// Backs up a state that an operator has decided against. The leader orders the rebuild only after the report.
+    /// Backs up a state that an operator has decided against. The leader orders the rebuild only after the
+    /// report.
     async fn keep_overruled(&mut self, applier: Box<AnyApplier>, lineage: Vec<Instance>) -> AfterJob {
         let snapshots = self.snapshots.clone();
         let back_up = move |applier: &mut AnyApplier| back_up_overruled(applier, &lineage, &snapshots);
@@ -221,7 +224,8 @@ impl Worker {
         Ok(applier)
     }
 
-    /// Looks for damage that another thread has found, and then verifies the next part of the database if a pass is due.
+    /// Looks for damage that another thread has found, and then verifies the next part of the database if a
+    /// pass is due.
     async fn scrub(&mut self, mut applier: Box<AnyApplier>) -> AfterJob {
         debug_assert!(self.scrub.is_some(), "only the scrub's timer asks for a step");
         let checked = guarded(|| self.policy.contain(applier.check_damage()))?;

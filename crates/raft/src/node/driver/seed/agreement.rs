@@ -1,4 +1,5 @@
-//! Compares the number of voters that each member asks for, so that one node's setting cannot change the cluster.
+//! Compares the number of voters that each member asks for, so that one node's setting cannot change the
+//! cluster.
 
 use super::Task;
 use super::introduction::Introduction;
@@ -7,7 +8,8 @@ use crate::node::logging::log;
 use crate::types::seed::{Disagreement, Seed};
 
 impl Task {
-    /// Reports the members that differ from this node. A leader hears all members, and a follower hears its leader.
+    /// Reports the members that differ from this node. A leader hears all members, and a follower hears its
+    /// leader.
     pub(super) fn update_disagreements(&self, overview: &Overview) {
         if self.seed.autopilot.is_none() {
             return;
@@ -33,7 +35,8 @@ impl Task {
 
 /// The number of voters that a peer asks for.
 pub(super) fn wanted_voters(theirs: &Introduction, own: &Seed) -> usize {
-    // Release 0.1.3 and a node without the autopilot send only `size`, which says nothing if `voters` overrides it.
+    // Release 0.1.3 and a node without the autopilot send only `size`, which says nothing if `voters`
+    // overrides it.
     let assumed = own.autopilot.and_then(|autopilot| autopilot.voters).unwrap_or(theirs.size.into());
     theirs.voters.map_or(assumed, usize::from)
 }

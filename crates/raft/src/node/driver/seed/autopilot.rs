@@ -23,8 +23,8 @@ pub(super) struct Member {
 pub(super) enum Condition {
     /// Silent for `remove_after`.
     Dead,
-    /// Silent, or a voter that is too slow or is on another disk. That began `stable_after` ago, and the member has not been
-    /// stable since.
+    /// Silent, or a voter that is too slow or is on another disk. That began `stable_after` ago, and the
+    /// member has not been stable since.
     Unavailable,
     /// The same for a shorter time.
     Failing,
@@ -40,7 +40,8 @@ pub(super) struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    /// The possible steps, the most urgent first. The caller takes one, and skips those that have just failed.
+    /// The possible steps, the most urgent first. The caller takes one, and skips those that have just
+    /// failed.
     pub(super) fn steps(&self) -> Vec<(Action, Reason)> {
         let mut steps = Vec::new();
         let is_stuck = |member: &&Member| member.is_changing && member.condition <= Condition::Unavailable;
@@ -60,7 +61,8 @@ impl Planner<'_> {
         steps
     }
 
-    /// The members whose role is final for now. A learner's is not while a voter is missing, or could be about to be.
+    /// The members whose role is final for now. A learner's is not while a voter is missing, or could be
+    /// about to be.
     pub(super) fn settled(&self) -> impl Iterator<Item = NodeId> {
         // Plan as if each recovering member were already stable, to see whether a promotion is coming.
         let mut assumed = self.members.to_vec();
@@ -140,8 +142,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Whether a dead member may be removed. The last of three voters stays: two voters survive no failure either, and the
-    /// third may still return with its data.
+    /// Whether a dead member may be removed. The last of three voters stays: two voters survive no failure
+    /// either, and the third may still return with its data.
     fn may_remove(&self, member: &Member) -> bool {
         let remaining = self.voters().count() - 1;
         let answering = self.voters().filter(|voter| voter.condition >= Condition::Recovering).count();

@@ -1,4 +1,5 @@
-//! Tells the peers that this node stops after a failure. A survivor could not otherwise distinguish that from a broken network.
+//! Tells the peers that this node stops after a failure. A survivor could not otherwise distinguish that from
+//! a broken network.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +14,8 @@ use crate::node::stop::StopReason;
 use crate::storage::StorageError;
 use crate::types::config::Config;
 
-/// The kind of a failure. The error's text stays on its node, because a panic's message can contain the application's data.
+/// The kind of a failure. The error's text stays on its node, because a panic's message can contain the
+/// application's data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Failure {
     StateMachine = 1,
@@ -67,7 +69,8 @@ impl FailureNotice {
         Self { transport, seeding, group: config.group, limit: config.election_timeout_min }
     }
 
-    /// The calls to all known peers, unless the stop is no failure. A lost call costs only the precision of a message.
+    /// The calls to all known peers, unless the stop is no failure. A lost call costs only the precision of a
+    /// message.
     pub(crate) fn send(self, reason: &StopReason) -> Option<impl Future<Output = ()> + Send + use<>> {
         let failure = Failure::of(reason)?;
         let mut state = self.seeding.lock();

@@ -2,9 +2,12 @@
 //!
 //! Two clusters cannot form from one seed:
 //!
-//! 1. The first election needs the vote of each listed process, and a process votes only for a candidate with the same list.
-//! 2. Each list includes its own node, and the seed only gains addresses. So any two first elections share a voter.
-//! 3. That voter's later list still has the winner of the earlier election, which refuses to vote in the later one.
+//! 1. The first election needs the vote of each listed process, and a process votes only for a candidate with
+//!    the same list.
+//! 2. Each list includes its own node, and the seed only gains addresses. So any two first elections share a
+//!    voter.
+//! 3. That voter's later list still has the winner of the earlier election, which refuses to vote in the
+//!    later one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
@@ -60,7 +63,8 @@ impl Task {
             let is_urgent = members.contains(&self.config.node) && !self.lists_member(&found, &members);
             let intervals = if is_urgent { 1 } else { (searches / QUICK_SEARCHES).clamp(1, 5) };
             let mut next_search = Instant::now() + self.seed.interval * intervals;
-            // An empty node may form the cluster as soon as it has listened for long enough, but only after another search.
+            // An empty node may form the cluster as soon as it has listened for long enough, but only after
+            // another search.
             if status.last.index == 0 && began < listens_until {
                 next_search = next_search.min(listens_until);
             }
@@ -76,8 +80,8 @@ impl Task {
             .collect()
     }
 
-    /// Whether a new process would find a running member behind the seed. Otherwise a member must find that process, before it
-    /// forms a second cluster.
+    /// Whether a new process would find a running member behind the seed. Otherwise a member must find that
+    /// process, before it forms a second cluster.
     fn lists_member(&self, listed: &[NodeId], members: &BTreeSet<NodeId>) -> bool {
         let state = self.shared.lock();
         let running = state.recent(self.seed.interval).filter(|(_, theirs)| theirs.instance.is_some());

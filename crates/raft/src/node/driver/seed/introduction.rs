@@ -1,4 +1,5 @@
-//! What two nodes with a seed tell each other in a call and its response. [Design](crate::manual::design) has the layout.
+//! What two nodes with a seed tell each other in a call and its response. [Design](crate::manual::design) has
+//! the layout.
 
 #[cfg(test)]
 mod frozen;

@@ -22,7 +22,8 @@ pub(super) struct Leader {
     members: Option<Vec<NodeId>>,
     /// The actions that have failed or changed nothing, and since when they are not repeated.
     held: Vec<(Action, Instant)>,
-    /// The voters that a recent stop check has counted on. The node that asked may be about to stop, so these keep their votes.
+    /// The voters that a recent stop check has counted on. The node that asked may be about to stop, so these
+    /// keep their votes.
     counted: Vec<NodeId>,
 }
 
@@ -116,7 +117,8 @@ impl Leader {
     ) -> Option<(Action, Reason)> {
         let settings = seed.autopilot.unwrap_or_default();
         let members = &report.configuration.members;
-        // A wish to join from before a removal must not undo it. A node that still wants to join says so again.
+        // A wish to join from before a removal must not undo it. A node that still wants to join says so
+        // again.
         let previous = self.members.replace(members.keys().copied().collect());
         for (node, heard) in &mut state.heard {
             heard.introduction.wants_to_join &=

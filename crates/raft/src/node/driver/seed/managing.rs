@@ -53,7 +53,8 @@ impl Task {
         *contacts = current;
     }
 
-    /// Reports the nodes of other clusters, and lets the engine contact them. `told` is what it was last given.
+    /// Reports the nodes of other clusters, and lets the engine contact them. `told` is what it was last
+    /// given.
     fn update_foreign(&self, overview: &Overview, told: &mut Option<BTreeSet<NodeId>>) {
         let foreign = &mut self.shared.lock().foreign;
         foreign.retain(|_, heard| heard.at.elapsed() <= 2 * LEADER_SEARCH * self.seed.interval);

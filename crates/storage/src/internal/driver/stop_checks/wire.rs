@@ -1,5 +1,6 @@
-//! A question is the version, the purpose (1 byte each) and the epoch (two little-endian `u64`s). An answer is the version and
-//! then 1 for yes, or 0 and the reason in UTF-8. Later versions may append fields to a question and to a yes.
+//! A question is the version, the purpose (1 byte each) and the epoch (two little-endian `u64`s). An answer
+//! is the version and then 1 for yes, or 0 and the reason in UTF-8. Later versions may append fields to a
+//! question and to a yes.
 
 #[cfg(test)]
 mod frozen;

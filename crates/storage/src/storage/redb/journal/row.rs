@@ -1,4 +1,5 @@
-//! A row of the journal: changes to records, oldest first, each with these fields. Integers are little-endian.
+//! A row of the journal: changes to records, oldest first, each with these fields. Integers are
+//! little-endian.
 //!
 //! | Field | Bytes |
 //! |---|---|

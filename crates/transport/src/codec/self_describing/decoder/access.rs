@@ -64,7 +64,8 @@ impl<'de> MapAccess<'de> for Items<'_, 'de> {
 
 /// An open struct, which notes the fields that its type ignores.
 ///
-/// It also stands in for a stored value that has become a struct, because a visitor is compiled again for each type of map.
+/// It also stands in for a stored value that has become a struct, because a visitor is compiled again for
+/// each type of map.
 pub(super) struct Named<'a, 'de> {
     items: Items<'a, 'de>,
     /// The name of the struct, or of the enum whose variant it is.
