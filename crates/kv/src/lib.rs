@@ -28,6 +28,7 @@
 //! [`lock::job::Job`]: lock::job::Job
 //! [`Log::open_healing`]: Log::open_healing
 //! [`Member`]: Member
+//! [`Member::start_with`]: Member::start_with
 //! [`Op`]: Op
 //! [`Scan`]: Scan
 //! [`sharded`]: sharded

@@ -78,6 +78,8 @@ impl Member {
 
     /// Like [`start`](Self::start), with a store on disk, other limits for clients, or administration.
     ///
+    /// For a member of a cluster, open the [`Store`] with `Store::open_healing` (feature `redb`).
+    ///
     /// # Errors
     ///
     /// As for [`start`](Self::start).

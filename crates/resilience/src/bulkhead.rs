@@ -1,7 +1,7 @@
 //! Bulkheads: fixed concurrency limits, with optional partitions and a wait queue.
 //!
-//! [`Bulkhead`] grants permits. [`QueuedBulkhead`] is the pipeline stage that waits for a permit instead of
-//! rejecting.
+//! [`Bulkhead`] grants permits. To make a pipeline's calls wait for a permit, pass the bulkhead to
+//! [`Stages::queued_bulkhead`](crate::Stages::queued_bulkhead), which adds a [`QueuedBulkhead`] stage.
 //!
 //! # Example
 //!

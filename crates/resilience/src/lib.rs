@@ -28,7 +28,6 @@
 //! [`BreakerConfig::probes`]: circuit_breaker::BreakerConfig::probes
 //! [`Bulkhead`]: bulkhead::Bulkhead
 //! [bulkhead module]: bulkhead
-//! [`QueuedBulkhead`]: bulkhead::QueuedBulkhead
 //! [`ByGrpcStatus`]: http_middleware::ByGrpcStatus
 //! [`Call::classify`]: pipeline::Call::classify
 //! [`CallContext::deadline`]: pipeline::CallContext::deadline
@@ -91,6 +90,7 @@
 //! [`SlidingCounter`]: rate_limit::SlidingCounter
 //! [`SlidingLog`]: rate_limit::SlidingLog
 //! [`Stages`]: Stages
+//! [`Stages::queued_bulkhead`]: Stages::queued_bulkhead
 //! [`Stages::timeout`]: Stages::timeout
 //! [`SystemClock`]: clock::SystemClock
 //! [`ThrottleBudget`]: retry::ThrottleBudget

@@ -179,6 +179,9 @@ impl Stages {
     }
 
     /// Adds a fixed concurrency limit that queues excess calls.
+    ///
+    /// [`BulkheadConfig::queue`](crate::bulkhead::BulkheadConfig::queue) bounds the queue. A
+    /// [`timeout`](Self::timeout) before this stage bounds the wait.
     #[doc(alias = "bulkhead_line")]
     #[must_use]
     pub fn queued_bulkhead(self, bulkhead: Arc<Bulkhead>) -> Self {
