@@ -55,7 +55,11 @@ pub mod design {}
 /// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod repair {}
 
+/// [`docs/benchmarks.md`]: #repository
+///
 #[doc = include_str!("../docs/groups.md")]
+///
+/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod groups {}
 
 /// [replace a disk]: crate::manual::operations#replace-a-disk
