@@ -1,3 +1,4 @@
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use redb::StorageBackend;
@@ -5,6 +6,7 @@ use redb::StorageBackend;
 use super::layout::Redb;
 use super::*;
 use crate::store::buffer::Buffer;
+use crate::store::row_key::RowKey;
 use crate::store::rows;
 
 #[derive(Clone, Debug)]
@@ -186,4 +188,59 @@ fn a_write_that_outgrows_the_cache_writes_each_leaf_once() {
     // Branches change, so those may be written again.
     let leaves = (file.blocks.written_bytes() - before) / 8192;
     assert!((250..350).contains(&leaves), "{leaves}");
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn power_losses_during_the_conversion_and_the_reclaiming_keep_each_finished_write() {
+    for seed in seeds(1) {
+        let mut model = Model::new(seed);
+        drop(model.open());
+        let rng = &mut model.rng;
+        let mut image = fs::read(&model.path).unwrap();
+        let mut stored = BTreeMap::<RowKey, Bytes>::new();
+        let digest = |rows: &BTreeMap<RowKey, Bytes>| {
+            rows.iter().map(|(key, value)| rows::hash(key, value)).fold(0, u64::wrapping_add)
+        };
+        for round in 0..16 {
+            let damage = Damage::of(&model.path);
+            let contents = Contents {
+                current: image.clone(),
+                survivor: image,
+                is_dirty: false,
+                syncs_left: if round < 2 { usize::MAX } else { rng.index(14) },
+                rng: rng.fork(),
+            };
+            let device = Device(Arc::new(Mutex::new(contents)));
+            let mut changes = BTreeMap::new();
+            if round >= 2 {
+                changes.insert(RowKey::from(rows::VALUE_LOG), Some(Bytes::new()));
+            }
+            for _ in 0..if round < 2 { 600 } else { 30 * round } {
+                let value = Bytes::from(vec![1 + round as u8; 100 + rng.index(1500)]);
+                let key = (rng.index(700) as u16).to_be_bytes();
+                changes.insert(rows::key_row(&key), (rng.index(5) > 0).then_some(value));
+            }
+            let mut next = stored.clone();
+            for (key, value) in changes.clone() {
+                match value {
+                    Some(value) => next.insert(key, value),
+                    None => next.remove(&key),
+                };
+            }
+            // With this cache, redb writes most pages twice.
+            let written = Redb::open(device.clone(), 1 << 16, &damage)
+                .and_then(|file| file.write(&Buffer::from_iter(changes), digest(&next), None));
+            damage.check().unwrap();
+
+            image = std::mem::take(&mut device.0.lock().unwrap().survivor);
+            fs::write(&model.path, &image).unwrap();
+            let found = examine(&model.path, true, &mut drop).unwrap();
+            if written.is_ok() || found.digest != Some(digest(&stored)) {
+                stored = next;
+            }
+            assert_eq!(found.digest, Some(digest(&stored)));
+            assert!(found.format == 3 || !stored.contains_key(rows::VALUE_LOG));
+        }
+    }
 }

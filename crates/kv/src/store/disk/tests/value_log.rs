@@ -118,3 +118,149 @@ fn the_layout_of_format_3_is_frozen() {
         ]
     );
 }
+
+/// What `reclaim_space` does.
+fn rewrite(store: &mut Store) {
+    flush(store).unwrap();
+    store.machine.state.tables.database.as_mut().unwrap().rewrite().unwrap().unwrap();
+}
+
+fn format(model: &Model) -> u8 {
+    examine(&crashed(model), true, &mut drop).unwrap().format
+}
+
+fn puts(keys: std::ops::Range<u16>, byte: u8) -> impl Iterator<Item = Op> {
+    keys.map(move |key| Op::put(key.to_be_bytes(), vec![byte; 200]))
+}
+
+#[test]
+fn rewrites_and_restores_give_a_file_the_format_of_its_rows() {
+    let mut model = Model::new(1);
+    let mut store = model.open();
+    write(&mut model, &mut store, puts(0..50, 1));
+    rewrite(&mut store);
+    model.restore(&mut store).unwrap();
+    assert_eq!(format(&model), 2);
+    let backup = model.memory.snapshot();
+
+    model.commit_version_2(&mut store).unwrap();
+    rewrite(&mut store);
+    assert_eq!(format(&model), 3);
+    let upgraded = model.memory.snapshot();
+    for (snapshot, expected) in [(backup, 2), (upgraded, 3)] {
+        model.memory.restore(snapshot).unwrap();
+        model.restore(&mut store).unwrap();
+        write(&mut model, &mut store, puts(20..70, 2));
+        assert_eq!(format(&model), expected);
+        model.compare(&store).unwrap();
+    }
+}
+
+#[test]
+fn a_snapshot_in_progress_outlasts_the_reclaiming_of_its_values() {
+    let mut model = Model::new(1);
+    let mut store = model.open();
+    model.commit_version_2(&mut store).unwrap();
+    write(&mut model, &mut store, puts(0..100, 1));
+    let expected = model.memory.snapshot();
+    let snapshot = store.machine.snapshot().unwrap();
+    for byte in 2..5 {
+        write(&mut model, &mut store, puts(0..100, byte));
+    }
+    assert!(snapshot.into_bytes().unwrap() == expected);
+}
+
+#[test]
+fn a_lost_account_of_a_segment_is_damage_and_frees_no_live_value() {
+    let mut model = Model::new(1);
+    let mut store = model.open();
+    model.commit_version_2(&mut store).unwrap();
+    write(&mut model, &mut store, puts(0..100, 1));
+    drop(store);
+    let database = raw(&model.path);
+    let transaction = database.begin_write().unwrap();
+    transaction.open_table(table("segments")).unwrap().pop_first().unwrap().unwrap();
+    transaction.commit().unwrap();
+    drop(database);
+
+    let mut store = model.open();
+    let delete = StoreCommand(Command::Txn(Txn::new().then(Op::delete([0, 1]))));
+    store.machine.apply(vec![delete], &[ApplyContext::default()]).unwrap();
+    assert!(is_corruption(&flush(&mut store).unwrap_err()));
+    drop(store);
+    model.compare(&model.open()).unwrap();
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn many_segments_survive_the_conversion_crashes_rewrites_and_restores() {
+    for seed in seeds(1) {
+        let mut model = Model::new(seed);
+        let mut rng = model.rng.fork();
+        let mut store = model.open();
+        for round in 0..12 {
+            if round == 2 {
+                model.commit_version_2(&mut store).unwrap();
+            }
+            let count = if round < 2 { 1500 } else { [5, 60, 1200][round % 3] };
+            let operations = (0..count).map(|_| {
+                let key = (rng.index(2000) as u16).to_be_bytes();
+                match rng.index(20) {
+                    0..3 => Op::delete(key),
+                    // The records lie on both sides of each bound of the value log.
+                    3 => Op::put(key, vec![round as u8; 3980 + rng.index(30)]),
+                    _ => Op::put(key, vec![round as u8; 110 + rng.index(60)]),
+                }
+            });
+            write(&mut model, &mut store, operations);
+            match rng.index(8) {
+                0 => rewrite(&mut store),
+                1 => model.restore(&mut store).unwrap(),
+                _ => {
+                    let copy = crashed(&model);
+                    drop(store);
+                    fs::rename(copy, &model.path).unwrap();
+                    store = model.open();
+                }
+            }
+            model.compare(&store).unwrap();
+        }
+        scrub(&mut store).unwrap();
+    }
+}
+
+fn all_changes(store: &Store, keys: &Keys, from: u64) -> Vec<crate::Change> {
+    let mut found = Vec::new();
+    let mut position = Some((from, Bytes::new()));
+    while let Some(from) = position {
+        let reply = store.query(StoreQuery(Query::History { keys: keys.clone(), from })).0;
+        let Reply::History { changes, next, .. } = reply else { panic!("{reply:?}") };
+        found.extend(changes);
+        position = next;
+    }
+    found
+}
+
+#[test]
+fn a_quiet_watch_misses_no_change_through_expiries_refusals_compactions_and_flushes() {
+    for seed in seeds(1) {
+        let mut model = Model::new(seed);
+        let mut store = model.open();
+        for round in 0..8 {
+            model.apply(&mut store, 40).unwrap();
+            if round % 3 == 1 {
+                flush(&mut store).unwrap();
+            }
+            let usage = store.usage();
+            let from =
+                model.rng.range(usage.oldest_revision..usage.oldest_revision.midpoint(usage.revision) + 1);
+            let all = all_changes(&store, &Keys::all(), from);
+            for key in 0..60 {
+                let keys = Keys::one([key]);
+                let expected =
+                    Vec::from_iter(all.iter().filter(|change| keys.contains(&change.key)).cloned());
+                assert_eq!(all_changes(&store, &keys, from), expected);
+            }
+        }
+    }
+}
