@@ -8,6 +8,7 @@ mod feed;
 mod identity;
 mod locks;
 mod urgent;
+mod window;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -267,3 +267,28 @@ fn proposals_that_never_enter_the_log_are_not_done() {
         }
     });
 }
+
+#[test]
+fn entries_that_a_failover_has_lost_do_not_hold_up_later_proposals() {
+    on_both(|kind| {
+        let mut nodes = Nodes::new(kind, 3);
+        nodes.run(Duration::from_secs(1));
+        let deposed = nodes.leader();
+        // The window grows with the load, and is small again after the failover.
+        nodes.propose_large(deposed, 12);
+        nodes.settle();
+        nodes.answers.clear();
+        nodes.cut.push(deposed);
+        nodes.propose_large(deposed, 8);
+        nodes.settle();
+        nodes.run(Duration::from_millis(1500));
+        nodes.cut.clear();
+        nodes.run(Duration::from_millis(500));
+
+        // The new leader's log ends before most of the lost entries.
+        nodes.propose_large(deposed, 2);
+        nodes.settle();
+        let answers = Vec::from_iter(nodes.answers.iter().map(|(_, _, answer)| answer.clone()));
+        assert_eq!(answers, [vec![Err(ProposeError::LeaderChanged); 8], vec![Ok(()); 2]].concat());
+    });
+}

@@ -53,6 +53,8 @@ pub(super) struct Proposals {
     forwarded: BTreeMap<u64, Forwarded>,
     /// In the log, sorted by index and term.
     appended: VecDeque<((Index, Term), Call)>,
+    /// The term of the last entry that was handed to the state machine.
+    resolved_term: Term,
     waiting_bytes: usize,
     /// The number of proposals in all stages.
     count: usize,
@@ -675,8 +677,25 @@ impl Proposals {
                 }
             }
         }
-        if let Some(last) = entries.last() {
-            self.window.dispatched(last.id.index, cost);
+        let Some(last) = entries.last() else { return };
+        self.window.dispatched(last.id.index, cost);
+        if last.id.term > self.resolved_term {
+            self.resolved_term = last.id.term;
+            self.fail_earlier_terms(state);
+        }
+    }
+
+    /// Terms never decrease along the log, so no entry of an earlier term can follow the committed one.
+    ///
+    /// Such proposals must not wait until the log reaches their indexes. They may fill the window, and so
+    /// keep this node from adding to the log.
+    fn fail_earlier_terms(&mut self, state: &mut State) {
+        for ((index, term), call) in std::mem::take(&mut self.appended) {
+            if term < self.resolved_term {
+                self.fail(state, call, ProposeError::LeaderChanged);
+            } else {
+                self.appended.push_back(((index, term), call));
+            }
         }
     }
 

@@ -2,9 +2,9 @@
 //!
 //! The log is a queue that no command can overtake, so an urgent command waits for all that is in it. The
 //! window keeps that wait short under any load: a node has at most as much in the log as it has applied of
-//! its own proposals in the last *interval*, an eighth of `proposal_timeout`. By Little's law, a command then
-//! takes about one interval, on fast and on slow machines. The other proposals wait on their node, where an
-//! urgent one passes them.
+//! its own proposals in the last *interval*: an eighth of `proposal_timeout`, or `election_timeout_min` if
+//! that is longer. By Little's law, a command then takes about one interval, on fast and on slow machines.
+//! The other proposals wait on their node, where an urgent one passes them.
 //!
 //! The window costs no throughput while a commit takes less than an interval, because it then grows with each
 //! applied command. It is at least 1 MiB, for a start. It is at most `inflight_bytes_max`, in case the
@@ -100,8 +100,10 @@ impl Window {
     }
 }
 
+/// A commit without load must take less, or the window would never grow. The election timeout suits the
+/// network's round trip, while a short `proposal_timeout` may only express the caller's impatience.
 fn interval(state: &State) -> Duration {
-    state.config.proposal_timeout / 8
+    (state.config.proposal_timeout / 8).max(state.config.election_timeout_min)
 }
 
 const WINDOW_BYTES_MIN: usize = 1 << 20;
