@@ -52,7 +52,8 @@ use crate::types::message::{
 };
 use crate::{Txn, Usage};
 
-/// Where a [`Member`](crate::Member) keeps its copy of the data. It is the Raft state machine.
+/// Where a [`Member`](crate::Member) keeps its copy of the data. It is the Raft state machine. Pass it to
+/// [`Member::start_with`](crate::Member::start_with).
 ///
 /// | For | Use |
 /// |---|---|
