@@ -26,7 +26,7 @@ use quorate_transport::Transport;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{OnceCell, Semaphore};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::nodes::Nodes;
 pub(crate) use self::recovery::Remedy;
@@ -131,6 +131,8 @@ enum Payload {
 /// What a call's attempts have shown so far.
 #[derive(Default)]
 struct Attempts {
+    /// When the call times out.
+    deadline: Option<Instant>,
     sent: u32,
     /// How many of them were certainly not executed.
     refused: u32,
@@ -335,6 +337,7 @@ impl Shared {
         attempts: &Mutex<Attempts>,
         call: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
+        lock(attempts).deadline = Instant::now().checked_add(self.timeout);
         timeout(self.timeout, call).await.unwrap_or_else(|_| {
             let attempts = lock(attempts);
             if let Some(cause) = self.nodes.refusal() {
@@ -385,6 +388,10 @@ impl Shared {
         let attempt = |Route { partition, node, .. }, instance| async move {
             if instance != self.nodes.instance() {
                 return Err(Restored);
+            }
+            // The timeout is about to end the call. Another attempt would only put its outcome in doubt.
+            if lock(attempts).deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                std::future::pending::<()>().await;
             }
             let forward = {
                 let mut attempts = lock(attempts);

@@ -54,7 +54,8 @@ async fn five_nodes_are_restored_onto_three_and_a_repeat_overwrites_nothing() {
 
     let mut new = ShardedCluster::stopped(3, restoring);
     new.start_all().await;
-    assert!(matches!(new.client.propose("00", Command::Append(1)).await, Err(Error::Unavailable(_))));
+    let early = new.client.propose("00", Command::Append(1)).await;
+    assert!(matches!(early, Err(Error::Unavailable(_))), "{early:?}");
     assert!(new.servers[&1].health().unwrap_err().to_string().contains("await_restore"));
     // It is interrupted once the first range serves.
     let first = async { while new.client.propose("00", Command::Append(1)).await.is_err() {} };
@@ -167,7 +168,8 @@ async fn a_newer_backup_leaves_the_cluster_free_for_one_that_exceeds_a_command()
         (config.raft.command_bytes_max, config.page_bytes) = (32 << 10, 8 << 10);
     });
     new.start_all().await;
-    assert!(matches!(new.client.restore_from(&newer.1).await, Err(Error::Rejected(_))));
+    let refused = new.client.restore_from(&newer.1).await;
+    assert!(matches!(refused, Err(Error::Rejected(_))), "{refused:?}");
     new.client.restore_from(&large.1).await.unwrap();
     assert_eq!(scan(&new.client).await, scan(&old.client).await);
 }

@@ -104,11 +104,24 @@ async fn a_command_is_skipped_in_the_new_range_of_a_running_split() {
 async fn the_other_copies_stay_until_a_recovered_range_has_replaced_them() {
     let (mut cluster, _) = three(0).await;
     let (range, index) = poison(&cluster, cluster.servers[&1].events(), POISON).await;
-    cluster.client.skip_command(range, index).await.unwrap();
+    let client = cluster.client.clone();
+    let skip = tokio::spawn(async move { client.skip_command(range, index).await });
     let is_source = |node: &u64| {
-        cluster.servers[node].health().err().is_none_or(|why| why.to_string().contains("being recovered"))
+        cluster.servers[node].health().is_err_and(|why| why.to_string().contains("being recovered"))
     };
-    cluster.wipe((1..=3).find(is_source).unwrap()).await;
+    let source = loop {
+        if let Some(node) = (1..=3).find(is_source) {
+            break node;
+        }
+        assert!(!skip.is_finished());
+        sleep(ms(1)).await;
+    };
+    // The source loses its disk as soon as it serves, before another node has a new replica.
+    while is_source(&source) {
+        sleep(ms(1)).await;
+    }
+    cluster.wipe(source).await;
+    skip.await.unwrap().unwrap();
     sleep(ms(5000)).await;
     cluster.client.skip_command(range, index).await.unwrap();
     assert_eq!(history(&cluster).await, [1]);

@@ -96,7 +96,8 @@ impl Shared {
             };
             let ((starts, versions), reader) =
                 blocking(false, verify).await.map_err(|error| file_error(path, error))?;
-            check_target(&self.metadata().await?, reader.id, versions.last().copied().unwrap_or(0))?;
+            let target = self.metadata_with_first_range().await?;
+            check_target(&target, reader.id, versions.last().copied().unwrap_or(0))?;
             let restore = |starts, is_finished| {
                 let lineage = reader.lineage.clone();
                 Admin::Restore(Restore { backup: reader.id, starts, is_finished, lineage })
@@ -118,6 +119,20 @@ impl Shared {
                 Error::Indeterminate(format!("the restore is not finished: {}", error.cause()))
             })
         })
+    }
+
+    /// Waits until the first range is placed. Before that, the metadata may lack the nodes' versions.
+    async fn metadata_with_first_range(&self) -> Result<Metadata, Error> {
+        let start = Instant::now();
+        loop {
+            let metadata = self.metadata().await?;
+            if metadata.map().is_some() {
+                return Ok(metadata);
+            } else if start.elapsed() >= self.timeout {
+                return Err(Error::Unavailable("the cluster has not formed yet".into()));
+            }
+            sleep(self.pause()).await;
+        }
     }
 
     /// The contents from `start` to the end of its range. A download that fails begins again.
