@@ -58,12 +58,17 @@ impl DiskStateMachine for ColdStore {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_reads_run_at_the_same_time() {
+async fn waiting_reads_run_at_the_same_time_and_can_use_the_runtime() {
     let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
     let store = OnDisk::new(ColdStore::default());
     let node = Node::start(Config::new(1).bootstrap([1]), Memory::new(1), store, transport).await.unwrap();
     node.propose(Bytes::new()).await.unwrap();
-    let read = || node.local(|store| store.has_met_another_read());
+    let read = || {
+        node.local(|store| {
+            let has_met = store.has_met_another_read();
+            tokio::spawn(async move { has_met })
+        })
+    };
     let (first, second) = tokio::join!(read(), read());
-    assert!(first.unwrap() && second.unwrap());
+    assert!(first.unwrap().await.unwrap() && second.unwrap().await.unwrap());
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_driver::parallel::run_on_threads;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::Worker;
@@ -67,10 +68,15 @@ impl Worker {
     async fn read_batch(&mut self, mut applier: Box<AnyApplier>, first: ReadJob) -> AfterJob {
         let reads = self.take_read_batch(first);
         let threads = if self.inline { 1 } else { applier.read_threads() };
+        let runtime = Handle::current();
         let work = move |applier: &mut AnyApplier| {
             let machine = applier.machine();
             let reads = Vec::from_iter(reads.into_iter().map(|read| (read, applier.query_context())));
-            run_on_threads(threads, reads, |(read, context)| read(Ok((machine, context))));
+            run_on_threads(threads, reads, |(read, context)| {
+                // The caller's closure may use the runtime, on whichever thread it runs.
+                let _entered = runtime.enter();
+                read(Ok((machine, context)));
+            });
             applier.check_damage()
         };
         let (applier, _) = self.run_blocking(applier, &mut Vec::new(), work).await?;
