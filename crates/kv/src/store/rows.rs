@@ -1,6 +1,7 @@
 //! The stored rows. The first byte of a row's key names its table.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +18,9 @@ pub(super) const ATTACHED: u8 = b'a';
 /// An empty row, which application version 2 adds. A file that has it keeps its values in a value log. It
 /// precedes the keys, so that a restore knows the format before it stores them.
 pub(super) const VALUE_LOG: &[u8] = b"f";
+/// The lengths of the records that go to a file's value log. A shorter record is not worth a second lookup.
+/// redb gives a longer record a leaf of its own, which other puts do not rewrite.
+pub(super) const SEPARATED_BYTES: RangeInclusive<usize> = 128..=4000;
 /// A revision and a key, to a [`HistoryRecord`](super::history::HistoryRecord).
 pub(super) const HISTORY: u8 = b'h';
 /// A key, to its latest [`Record`].

@@ -13,7 +13,7 @@ use super::buffer::Buffer;
 use super::damage::Damage;
 use super::pacing::{BUFFER_BYTES_MAX, admitted_bytes, buffer_size};
 use super::row_key::RowKey;
-use super::rows::{self, END};
+use super::rows::{self, END, KEYS, SEPARATED_BYTES};
 use super::snapshot;
 
 pub(super) type Rows<'a> = Box<dyn Iterator<Item = io::Result<(RowKey, Bytes)>> + 'a>;
@@ -325,7 +325,8 @@ impl Tables {
             }
             return Ok(is_done);
         }
-        let mut left = bytes.max(1).saturating_add(self.scrub.inserted);
+        let mut inserted = self.scrub.inserted;
+        let mut left = bytes.max(1);
         let mut scrub = Scrub { next: END.to_vec(), digest: self.scrub.digest, inserted: 0 };
         for row in self.range(&self.scrub.next, END)? {
             let (key, value) = row?;
@@ -334,13 +335,24 @@ impl Tables {
                 break;
             }
             scrub.digest = scrub.digest.wrapping_add(rows::hash(&key, &value));
-            left = left.saturating_sub(key.len() + value.len());
+            if inserted > 0 {
+                inserted = inserted.saturating_sub(key.len() + value.len());
+            } else {
+                left = left.saturating_sub(self.scrub_cost(&key, &value));
+            }
         }
         if scrub.next == END && scrub.digest != self.digest {
             return Err(self.report(WRONG_DIGEST));
         }
         self.scrub = scrub;
         Ok(false)
+    }
+
+    /// The bytes that a row counts for in a step of the scrub, for which the applies wait. Each value in the
+    /// value log takes a random read, so it counts as a page while reads wait for the disk.
+    fn scrub_cost(&self, key: &[u8], value: &[u8]) -> usize {
+        let is_separated = key.starts_with(&[KEYS]) && SEPARATED_BYTES.contains(&value.len());
+        if is_separated && self.read_threads() > 1 { PAGE_BYTES } else { key.len() + value.len() }
     }
 
     pub(super) fn snapshot(&self) -> SnapshotWriter {
@@ -445,5 +457,6 @@ pub(super) fn invalid(problem: impl ToString) -> io::Error {
 pub(super) const WRONG_DIGEST: &str = "the rows do not match their digest, so some are missing or outdated";
 /// What a change counts for in the buffer, beyond its bytes.
 const ROW_BYTES: usize = 64;
+const PAGE_BYTES: usize = 4096;
 /// How often a waiting commit looks at the progress of the disk.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(1);

@@ -9,7 +9,6 @@ mod segments;
 mod writer;
 
 use std::io;
-use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use quorate_core::wire::Error;
@@ -74,9 +73,6 @@ impl Pointer {
 pub(super) const MISSING: &str = "a value is missing";
 /// The first byte of a pointer. A row's own value starts with the version of its encoding, which is never 0.
 const POINTER: u8 = 0;
-/// The lengths of the values that leave the tree of keys. A shorter value is not worth a second lookup. redb
-/// gives a longer value a leaf of its own, which other puts do not rewrite.
-const SEPARATED_BYTES: RangeInclusive<usize> = 128..=4000;
 
 #[cfg(test)]
 mod tests {

@@ -1,12 +1,14 @@
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 
 use redb::StorageBackend;
 
 use super::layout::Redb;
 use super::*;
+use crate::store::disk::Disk;
 use crate::store::disk::blocks::Medium;
 use crate::store::disk::latency::{self, Latency};
-use crate::store::tables::View;
+use crate::store::tables::{Tables, View};
 
 /// Once it is armed, a read of a block of values ends only after a second one has begun.
 #[derive(Debug)]
@@ -97,4 +99,73 @@ fn a_cold_scan_reads_its_values_at_the_same_time() {
     let last_bytes = Vec::from_iter(rows.map(|(_, value)| *value.last().unwrap()));
     assert_eq!(last_bytes, Vec::from_iter(1..40));
     assert!(*reads.lock().unwrap() >= Some(2), "the blocks were read from the file");
+}
+
+/// Counts the reads of a file.
+#[derive(Debug)]
+struct Counted {
+    file: Locked,
+    reads: Arc<AtomicUsize>,
+}
+
+impl Medium for Counted {
+    fn evict(&self, _: u64, _: u64) {}
+}
+
+impl StorageBackend for Counted {
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        self.file.read(offset, out)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        self.file.set_len(length)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.file.write(offset, data)
+    }
+}
+
+#[test]
+fn a_cold_step_of_the_scrub_reads_few_of_the_scattered_values() {
+    let mut model = Model::new(1);
+    let mut store = model.open();
+    model.commit_version_2(&mut store).unwrap();
+    let limits = StoreCommand(Command::SetLimits(Limits::default().with_history_bytes_max(0)));
+    store.machine.apply(vec![limits], &[ApplyContext::default()]).unwrap();
+    // Adjacent keys are in different flushes, and so their values are in different blocks.
+    for round in 0..8 {
+        let puts = (0..40).fold(Txn::new(), |txn, key| txn.then(Op::put([key, round], [1; 150])));
+        store.machine.apply(vec![StoreCommand(Command::Txn(puts))], &[ApplyContext::default()]).unwrap();
+        flush(&mut store).unwrap();
+    }
+    // This write drops the history of the earlier ones.
+    let put = Txn::new().then(Op::put("last", ""));
+    store.machine.apply(vec![StoreCommand(Command::Txn(put))], &[ApplyContext::default()]).unwrap();
+    flush(&mut store).unwrap();
+    drop(store);
+
+    let reads = Arc::new(AtomicUsize::new(0));
+    let medium = Counted { file: Locked::exclusive(&model.path).unwrap(), reads: Arc::clone(&reads) };
+    let file = Redb::open(medium, 0, &Damage::of(&model.path)).unwrap();
+    note_reads(&file.blocks.latency, 500, 1000, DAY);
+    let (digest, _) = file.head().unwrap();
+    let (mut disk, _) = Disk::open(&model.path.with_file_name("empty"), 0).unwrap();
+    disk.adopt(file).unwrap();
+    let mut tables = Tables::on(disk, digest);
+
+    reads.store(0, Ordering::Relaxed);
+    assert!(!tables.scrub(32 << 10).unwrap());
+    // The 32 KiB are 200 values. Without a cache, each takes several reads.
+    assert!(reads.load(Ordering::Relaxed) < 100, "{reads:?} reads");
+    while !tables.scrub(32 << 10).unwrap() {}
 }

@@ -4,11 +4,11 @@ use bytes::Bytes;
 use redb::ReadableTable;
 
 use super::segments::{SEGMENT_VALUES, Segments};
-use super::{POINTER, Pointer, SEPARATED_BYTES, VALUES};
+use super::{POINTER, Pointer, VALUES};
 use crate::store::damage::Damage;
 use crate::store::disk::table::{CHECKSUM_BYTES, Table, checksum, insert_blocks, verified};
 use crate::store::row_key::RowKey;
-use crate::store::rows;
+use crate::store::rows::{self, SEPARATED_BYTES};
 use crate::types::wire::{Reader, Wire, wire_struct};
 
 /// How far a file's value log has come. A file without one is in format 2.
