@@ -7,7 +7,7 @@ use std::sync::Arc;
 use quorate_kv::raft::StateMachine;
 use quorate_kv::raft::recovery::Backup;
 use quorate_kv::raft::state_machine::Checkpoint;
-use quorate_kv::{Config, Handle, Kv, Log, Member, ServerConfig, Store};
+use quorate_kv::{Config, Handle, Keys, Kv, Log, Member, ServerConfig, Store};
 use quorate_transport::MemoryNetwork;
 use tokio::time::{sleep, timeout};
 
@@ -177,4 +177,44 @@ async fn other_state(value: &str) -> Vec<u8> {
     let member = start(&MemoryNetwork::new(1.into()), directory.path(), 1, 1).await;
     member.put("only here", value.to_owned()).await.unwrap();
     member.node().local(|store| store.snapshot().into()).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn a_flipped_value_in_the_value_log_is_not_served_or_copied_and_its_member_heals() {
+    for first_use in ["get", "scan", "write", "backup", "rewrite"] {
+        println!("{first_use}");
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        let network = MemoryNetwork::new(1.into());
+        let mut members = Vec::new();
+        for id in 1..=3 {
+            members.push(start(&network, directory, id, 3).await);
+        }
+        let value = |key: u32| format!("EUR {}{}", 980 + key, " ".repeat(1000));
+        for key in 0..40 {
+            members[0].put(key.to_string(), value(key)).await.unwrap();
+        }
+        sleep(5 * SECOND).await;
+        let damaged = &members[1];
+        damaged.node().snapshot().await.unwrap();
+        let file = directory.join("store2");
+        assert!(fs::read(&file).unwrap().starts_with(b"quorate-kv file\x03"));
+        flip(&file);
+
+        match first_use {
+            "get" => assert_eq!(damaged.get("20").await.unwrap().unwrap().value, value(20)),
+            "scan" => {
+                let expected = members[0].scan(Keys::all()).all().await.unwrap();
+                assert_eq!(damaged.scan(Keys::all()).all().await, Ok(expected));
+            }
+            "write" => assert!(members[0].put("20", value(20)).await.is_ok()),
+            "backup" => assert!(damaged.node().backup_to(directory.join("backup")).await.is_err()),
+            _ => assert!(damaged.reclaim_space().await.is_err()),
+        }
+        sleep(30 * SECOND).await;
+        assert!(file.with_extension("damaged-1").exists());
+        damaged.health().unwrap();
+        assert_eq!(damaged.get("20").await.unwrap().unwrap().value, value(20));
+    }
 }
