@@ -265,7 +265,7 @@ async fn holders_keep_their_leases_while_300_clients_import_large_values() {
 
 #[tokio::test(start_paused = true)]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-async fn a_holder_on_a_member_that_falls_behind_learns_of_the_loss_and_a_remote_holder_keeps_its_lease() {
+async fn a_holder_on_a_member_that_falls_behind_keeps_its_lease() {
     let mut cluster = KvCluster::formed().await;
     let leader = cluster.leader().unwrap();
     let slow = leader % 3 + 1;
@@ -276,6 +276,7 @@ async fn a_holder_on_a_member_that_falls_behind_learns_of_the_loss_and_a_remote_
         cluster.transports[&leader].set_peer(peer.into(), faults);
     }
     let local = cluster.members[&slow].lease(10 * SECOND).await.unwrap();
+    let lock = cluster.members[&slow].lock("job", 10 * SECOND).await.unwrap();
     let remote = cluster.client(100).lease(10 * SECOND).await.unwrap();
     let mut imports = JoinSet::new();
     for _ in 0..30 {
@@ -287,7 +288,9 @@ async fn a_holder_on_a_member_that_falls_behind_learns_of_the_loss_and_a_remote_
         });
     }
 
-    timeout(30 * SECOND, local.lost()).await.unwrap();
-    assert_eq!(cluster.members[&leader].renew(local.id()).await, Ok(()), "the lease has not ended yet");
-    assert!(timeout(15 * SECOND, remote.lost()).await.is_err());
+    assert!(timeout(45 * SECOND, local.lost()).await.is_err());
+    assert!(timeout(SECOND, lock.lost()).await.is_err());
+    assert!(timeout(SECOND, remote.lost()).await.is_err());
+    assert!(timeout(5 * SECOND, cluster.members[&slow].get("key")).await.is_err(), "the member is behind");
+    assert_eq!(cluster.members[&leader].renew(local.id()).await, Ok(()));
 }

@@ -41,9 +41,9 @@ use self::feed::Subscription;
 use self::feed::streams::{Origin, Streams};
 pub(crate) use self::link::Link;
 use self::link::{Answer, Effect, Route};
-use self::protocol::Request;
 pub(crate) use self::protocol::describe;
 pub use self::protocol::{CLIENT_PROTOCOL, FEED_PROTOCOL};
+use self::protocol::{Code, Request};
 pub use self::server::Server;
 #[doc(hidden)]
 pub use self::server::ServiceNames;
@@ -302,6 +302,22 @@ impl<S: Service> Client<S> {
     /// Like [`propose`](Self::propose), for the encoding of a command that needs no application version.
     pub async fn propose_encoded(&self, command: Bytes) -> Result<S::Response, ClientError> {
         self.response(self.sessions.propose_in_turn((0, command)).await?)
+    }
+
+    /// Like [`propose_urgent`](Self::propose_urgent), but a local client asks the leader's server first. Its
+    /// own node may not have applied the command when the call returns.
+    pub async fn propose_urgent_at_leader(&self, command: S::Command) -> Result<S::Response, ClientError> {
+        let (version, command) = encode::<S>(command)?;
+        let request = Request::Propose { once: None, version, command, is_urgent: true };
+        let link = self.link();
+        let mut attempts = link.attempts();
+        // Boxed, to keep the future of other calls small.
+        match Box::pin(link.attempt_at_leader(&request)).await {
+            Some(Ok(answer)) => return self.response(answer),
+            Some(Err(failure)) => attempts.is_in_doubt = failure.code == Code::InDoubt,
+            None => {}
+        }
+        self.response(link.send_now(&request, Effect::Idempotent, attempts).await?)
     }
 
     /// Whether it was made by [`local`](Self::local).

@@ -512,8 +512,9 @@ impl Kv {
 
     pub(super) async fn propose(&self, command: Command) -> Result<Reply, Error> {
         accepted(match command {
-            // A renewal must not queue behind this client's writes, or load would expire its leases.
-            Command::Renew(_) => self.client.propose_urgent(StoreCommand(command)).await?,
+            // A renewal must not queue behind this client's writes, nor wait for a member that is behind,
+            // or load would expire its leases.
+            Command::Renew(_) => self.client.propose_urgent_at_leader(StoreCommand(command)).await?,
             // Boxed, to keep the future of other calls small.
             _ if self.is_exempt => Box::pin(self.propose_exempt(command)).await?,
             _ => self.client.propose(StoreCommand(command)).await?,

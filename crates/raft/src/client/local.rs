@@ -1,10 +1,12 @@
 //! The calls of a client whose node is in the same process.
 
 use std::any::Any;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use futures_util::future::{Either, select};
 use tokio::time::{Instant, timeout_at};
 
 use super::link::{Answer, Attempts, Link, Route, retry_backoff};
@@ -41,6 +43,24 @@ pub(super) async fn attempt(
 }
 
 impl Link {
+    /// Sends a request to the leader's server, if the route is local and its node follows a leader. The
+    /// node's own answer to a command waits until it has applied that, which takes long if it is behind.
+    pub(super) async fn attempt_at_leader(&self, request: &Request) -> Option<Result<Answer, Failure>> {
+        let Route::Local(responder) = &self.route else { return None };
+        let server = responder.leader().filter(|leader| *leader != responder.id())?;
+        let transport = responder.transport()?;
+        // The other half is for the node's own attempts.
+        let limit = self.config.timeout / 2;
+        let call = pin!(self.call_node(&transport, server, request, limit));
+        let reply = match select(call, pin!(responder.leader_replaced(server))).await {
+            Either::Left((reply, _)) => reply,
+            Either::Right(_) => Err(Code::InDoubt.because(format!("node {server} is no longer the leader"))),
+        };
+        Some(reply.and_then(|Reply { token, result, .. }| {
+            result.map(|bytes| Answer { bytes, response: None, token, server })
+        }))
+    }
+
     /// Like [`query`](Self::query), but neither the query nor its answer is encoded. The route must be local.
     pub(super) async fn read_locally<R: Send + 'static>(
         self: &Arc<Self>,

@@ -77,6 +77,15 @@ impl Responder {
         self.node.id()
     }
 
+    pub(in crate::client) fn leader(&self) -> Option<NodeId> {
+        self.node.status().leader
+    }
+
+    /// Returns once the node follows `leader` no more, or has stopped.
+    pub(in crate::client) async fn leader_replaced(&self, leader: NodeId) {
+        let _ = self.node.wait(|status| status.leader != Some(leader)).await;
+    }
+
     pub(in crate::client) fn transport(&self) -> Option<Arc<dyn Transport>> {
         self.node.endpoint().map(|(transport, _)| transport)
     }
