@@ -478,7 +478,7 @@ struct Shuffled<T>(Vec<T>);
 impl<T: Serialize> Serialize for Shuffled<T> {
     fn serialize<S: serde::Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
         thread_local! {
-            static RNG: RefCell<Rng> = RefCell::new(Rng::from_seed(1));
+            static RNG: RefCell<Rng> = const { RefCell::new(Rng::from_seed(1)) };
         }
         let mut items = Vec::from_iter(&self.0);
         items.sort_by_cached_key(|_| RNG.with_borrow_mut(|rng| rng.range(0..u64::MAX)));
