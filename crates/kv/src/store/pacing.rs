@@ -2,10 +2,10 @@
 
 /// The size of the buffer for a store with `data_bytes` of keys and values.
 ///
-/// Each flush rewrites most leaves of the tree of keys, so a large store writes less in all with a large
-/// buffer. A small store saves the memory.
+/// Each flush rewrites most leaves of the tree of keys, so a store writes less in all with a large buffer.
+/// A buffer beyond the size of the data would cost memory and save little.
 pub(super) fn buffer_size(data_bytes: u64) -> usize {
-    (data_bytes / 4).clamp(BUFFER_BYTES_MIN as u64, BUFFER_BYTES_MAX as u64) as usize
+    data_bytes.clamp(BUFFER_BYTES_MIN as u64, BUFFER_BYTES_MAX as u64) as usize
 }
 
 /// How much a buffer of `size` may hold once the flush in progress has written `written` bytes.
