@@ -13,12 +13,14 @@ mod disk;
 mod healing;
 mod history;
 mod jobs;
+mod lagging;
 mod leases;
 mod locks;
 mod mirrors;
 mod model;
 #[cfg(unix)]
 mod processes;
+mod quiet_watches;
 mod redeployments;
 mod restores;
 mod scans;

@@ -305,7 +305,8 @@ impl<S: Service> Client<S> {
     }
 
     /// Like [`propose_urgent`](Self::propose_urgent), but a local client asks the leader's server first. Its
-    /// own node may not have applied the command when the call returns.
+    /// own node may not have applied the command when the call returns, and sequential queries do not wait
+    /// for that.
     pub async fn propose_urgent_at_leader(&self, command: S::Command) -> Result<S::Response, ClientError> {
         let (version, command) = encode::<S>(command)?;
         let request = Request::Propose { once: None, version, command, is_urgent: true };

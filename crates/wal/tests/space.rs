@@ -281,3 +281,37 @@ fn segments_on_demand_shrink_after_a_burst_and_keep_the_live_records() {
     let records = log.read(A, 0, u64::MAX, usize::MAX).unwrap();
     assert_eq!(Vec::from_iter(records.iter().map(|(_, payload)| payload[0])), [52, 53, 54, 55, 56]);
 }
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn a_crash_or_a_full_disk_during_a_shrink_loses_nothing() {
+    let base = SimulatedDisk::new(1);
+    let mut log = Log::with_disk(base.clone(), Config::default()).unwrap();
+    log.grow_segments_on_demand().unwrap();
+    for index in 1..=56 {
+        log.append(A, index, &vec![index as u8; 1 << 20]).unwrap();
+        log.commit().unwrap();
+    }
+    drop(log);
+    for step in 0..24 {
+        let disk = base.fork(step);
+        let mut log = Log::with_disk(disk.clone(), Config::default()).unwrap();
+        log.grow_segments_on_demand().unwrap();
+        log.remove_prefix(A, 48).unwrap();
+        log.commit().unwrap();
+        match step {
+            0 => disk.set_capacity(Some(disk.used())),
+            _ => disk.stop_after(disk.operations() + step * 2),
+        }
+        for _ in 0..5 {
+            // The fault may fail any of these calls.
+            let _ = log.maintain();
+        }
+        drop(log);
+        disk.set_capacity(None);
+        disk.restart();
+        let log = Log::with_disk(disk, Config::default()).unwrap();
+        let records = log.read(A, 0, u64::MAX, usize::MAX).unwrap();
+        assert_eq!(Vec::from_iter(records.iter().map(|(_, payload)| payload[0])), Vec::from_iter(48..=56));
+    }
+}

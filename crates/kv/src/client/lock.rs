@@ -34,6 +34,7 @@ use tokio::time::{sleep, timeout};
 
 use self::key_watch::KeyWatch;
 pub use crate::types::lease_info::LeaseInfo;
+use crate::types::message::{Command, StoreCommand, accepted};
 use crate::types::txn::Compare;
 use crate::{Condition, Entry, Error, Keys, Kv, Lease, LeaseId, Op, Revision, Scan, Txn, Watch};
 
@@ -171,7 +172,8 @@ impl Lock {
     /// when its key is deleted or overwritten. It is cancel safe.
     ///
     /// The next holder can start a moment before this one learns of a revocation or a deletion, so guard
-    /// writes with [`is_held`](Self::is_held).
+    /// writes with [`is_held`](Self::is_held). A holder on a member that is behind learns of a deletion only
+    /// when that member applies it. To end such a lock sooner, revoke its lease.
     pub async fn lost(&self) {
         select(pin!(self.lease.lost()), pin!(self.key_watch.lost(&self.claim))).await;
     }
@@ -208,6 +210,8 @@ impl Lock {
 
     /// Like [`release`](Self::release), but it waits for a majority.
     async fn release_through_outages(mut self) {
+        // A member that is behind may refuse the revocation, while its renewals still reach the leader.
+        drop(self.lease);
         // After a final error, the lease expires.
         let _ = through_outages(|| self.claim.kv.revoke(self.claim.lease)).await;
         self.claim.is_revoked = true;
@@ -320,7 +324,7 @@ impl Queue {
             let mut pause = ttl / 3;
             loop {
                 sleep(pause).await;
-                pause = match timeout(ttl / 4, self.kv.renew(claim.lease)).await {
+                pause = match timeout(ttl / 4, self.renew_claim(&claim)).await {
                     Ok(Ok(())) => {
                         *losses = 0;
                         ttl / 3
@@ -336,6 +340,13 @@ impl Queue {
         };
         let lease = through_outages(|| self.kv.keep_alive(claim.lease)).await?;
         Ok(Lock { claim, lease, token, key_watch: KeyWatch::new() })
+    }
+
+    /// Unlike [`Kv::renew`], it fails on a member that is behind. Such a waiter would not see its turn, and
+    /// so must leave the queue to the others.
+    async fn renew_claim(&self, claim: &Claim) -> Result<(), Error> {
+        let renewal = StoreCommand(Command::Renew(claim.lease));
+        accepted(self.kv.client.propose_urgent(renewal).await?).map(drop)
     }
 
     /// Joins the queue, and returns the fencing token once the claim is the first.

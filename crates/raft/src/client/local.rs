@@ -47,7 +47,7 @@ impl Link {
     /// node's own answer to a command waits until it has applied that, which takes long if it is behind.
     pub(super) async fn attempt_at_leader(&self, request: &Request) -> Option<Result<Answer, Failure>> {
         let Route::Local(responder) = &self.route else { return None };
-        let server = responder.leader().filter(|leader| *leader != responder.id())?;
+        let server = responder.leader_while_in_service().filter(|leader| *leader != responder.id())?;
         let transport = responder.transport()?;
         // The other half is for the node's own attempts.
         let limit = self.config.timeout / 2;
@@ -56,8 +56,13 @@ impl Link {
             Either::Left((reply, _)) => reply,
             Either::Right(_) => Err(Code::InDoubt.because(format!("node {server} is no longer the leader"))),
         };
-        Some(reply.and_then(|Reply { token, result, .. }| {
-            result.map(|bytes| Answer { bytes, response: None, token, server })
+        // With the leader's token, sequential reads would wait until this node has caught up.
+        let token = responder.read_token();
+        Some(reply.and_then(|reply| reply.result).map(|bytes| Answer {
+            bytes,
+            response: None,
+            token,
+            server,
         }))
     }
 

@@ -77,8 +77,15 @@ impl Responder {
         self.node.id()
     }
 
-    pub(in crate::client) fn leader(&self) -> Option<NodeId> {
-        self.node.status().leader
+    /// The leader that the node follows, unless the node is out of service. A program on such a node must
+    /// lose its leases, so that another one takes over.
+    pub(in crate::client) fn leader_while_in_service(&self) -> Option<NodeId> {
+        use Availability::{DiskStalled, NotMember, Quarantined};
+        let status = self.node.status();
+        if self.is_stopping() || matches!(status.availability, DiskStalled | NotMember | Quarantined) {
+            return None;
+        }
+        status.leader
     }
 
     /// Returns once the node follows `leader` no more, or has stopped.
