@@ -43,6 +43,13 @@ fn a_hint_of_a_compacted_generation_leaves_its_queue() {
     Seeds::exactly(940_500..940_501, REPLAY).check(|run| simulate(run, CRDTS));
 }
 
+/// A replica refuses a hint because its own copy is corrupt. The hint is delivered at its next attempt.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn a_hint_for_a_corrupt_record_is_delivered_later() {
+    Seeds::exactly(2_100_050..2_100_051, REPLAY).check(|run| simulate(run, DATA_TYPES));
+}
+
 /// A node returns after all stores were replaced, and takes its peers for another cluster. The store then
 /// shrinks to one member, which must not suspect that it has bootstrapped by mistake.
 #[test]

@@ -285,7 +285,9 @@ impl Scenario {
                     && world.alive().any(|(_, host)| host.has_hints()))
                 && keys.iter().all(|key| is_alike(world, &view, key))
         };
-        let alike = self.world.run_while(self.world.now() + QUIET, is_at_rest)?;
+        // A replica refuses a hint while its own copy is corrupt.
+        let retry = if options.damage { REFUSED_HINT_PAUSE } else { Duration::ZERO };
+        let alike = self.world.run_while(self.world.now() + retry + QUIET, is_at_rest)?;
         self.world.trace().note_demanded();
         if !alike {
             let lacks = keys.iter().find(|key| !is_alike(&self.world, &view, key));
@@ -417,3 +419,5 @@ const DELETE_PHASE: Duration = Duration::from_millis(700);
 const READS_MAX: usize = 8;
 /// The time limit for convergence.
 const QUIET: Duration = Duration::from_secs(60);
+/// How long a refused hint waits for its next attempt.
+const REFUSED_HINT_PAUSE: Duration = Duration::from_secs(300);
