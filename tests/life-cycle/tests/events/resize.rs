@@ -1,6 +1,9 @@
 //! Goes once round the sizes 1, 3, 5, 3 and 1, from the size that the cluster has, by the steps of the
 //! runbook.
 
+use std::time::Duration;
+
+use quorate::core::NodeId;
 use quorate_life_cycle::Result;
 
 use super::Event;
@@ -12,6 +15,26 @@ pub(super) const EVENT: Event = Event { name: "resize", run: |world| Box::pin(ru
 #[cfg_attr(debug_assertions, ignore = "simulation")]
 fn the_cluster_grows_from_one_node_to_five_and_shrinks() {
     crate::check(1, EVENT);
+}
+
+/// The nodes' old IDs are still members, and do not say which `size` they ask for.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+fn the_cluster_shrinks_to_one_node_soon_after_new_disks() {
+    let resize = Event { run: |world| Box::pin(run_and_remove_first_ids(world)), ..EVENT };
+    if let Err(report) = crate::run(2_300_005, 3, &[super::new_disk::EVENT, resize]) {
+        panic!("{report}");
+    }
+}
+
+/// The status reports the old IDs until they are removed.
+async fn run_and_remove_first_ids(world: &mut World) -> Result {
+    run(world).await?;
+    let node = world.cluster.node(world.nodes()[0]);
+    for id in 1..=3 {
+        node.remove_node(NodeId::new(id), Duration::from_secs(60)).await?;
+    }
+    Ok(())
 }
 
 async fn run(world: &mut World) -> Result {
