@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use quorate_core::Outcome;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::handlers::{Answerer, Answering, Ask, number, register};
-use super::steps::{Calling, HANG, after_loss, begin, collect, pair, poll_once, reach, rest};
+use super::steps::{Calling, HANG, PATIENCE, after_loss, begin, collect, pair, poll_once, reach, rest};
 use super::{Case, Cluster, During, Verdict, cases, ensure};
 use crate::{CallError, StatusCode};
 
@@ -177,6 +177,10 @@ async fn a_call_to_an_absent_peer_ends(cluster: &mut dyn Cluster) -> Verdict {
             _ => false,
         };
         ensure(is_allowed, || format!("the call returned {ended:?}"))?;
+        if matches!(ended, Some(Err(CallError::Remote(_)))) {
+            // On a busy machine, all attempts could otherwise precede the end of the peer's tasks.
+            sleep(PATIENCE).await;
+        }
     }
     Ok(())
 }
