@@ -93,6 +93,10 @@ async fn scenario(cluster: &Cluster, faults: Faults, mut rng: Rng) -> Result<(),
         let failures = |cluster: &Cluster| Vec::from_iter((1..=3).filter_map(|id| failure(cluster, id)));
         until(cluster, "healed or stopped", |cluster| is_sound(cluster) || !failures(cluster).is_empty())
             .await;
+        if !is_sound(cluster) {
+            // A node gives its reason only once it has stopped.
+            sleep(SECOND).await;
+        }
         for failure in failures(cluster) {
             assert!(victims.len() > 1 && failure.contains("quorate-admin recover"), "{victims:?}: {failure}");
         }
