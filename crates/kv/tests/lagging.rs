@@ -54,6 +54,23 @@ async fn leave_behind(cluster: &KvCluster, slow: u64) -> JoinSet<()> {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn a_holder_on_a_member_that_falls_behind_keeps_its_lease() {
+    let (mut cluster, slow) = with_follower().await;
+    let leader = cluster.leader().unwrap();
+    let local = cluster.members[&slow].lease(10 * SECOND).await.unwrap();
+    let lock = cluster.members[&slow].lock("job", 10 * SECOND).await.unwrap();
+    let remote = cluster.client(100).lease(10 * SECOND).await.unwrap();
+    let _imports = leave_behind(&cluster, slow).await;
+
+    assert!(timeout(45 * SECOND, local.lost()).await.is_err());
+    assert!(timeout(SECOND, lock.lost()).await.is_err());
+    assert!(timeout(SECOND, remote.lost()).await.is_err());
+    assert!(timeout(5 * SECOND, cluster.members[&slow].get("key")).await.is_err(), "the member is behind");
+    assert_eq!(cluster.members[&leader].renew(local.id()).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_renewal_does_not_make_sequential_reads_wait_for_a_majority() {
     let (cluster, follower) = with_follower().await;
     let member = &cluster.members[&follower];

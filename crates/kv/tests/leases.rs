@@ -262,35 +262,3 @@ async fn holders_keep_their_leases_while_300_clients_import_large_values() {
     let written = written.load(Ordering::Relaxed);
     assert!(written >= 100, "only {written} values were imported");
 }
-
-#[tokio::test(start_paused = true)]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-async fn a_holder_on_a_member_that_falls_behind_keeps_its_lease() {
-    let mut cluster = KvCluster::formed().await;
-    let leader = cluster.leader().unwrap();
-    let slow = leader % 3 + 1;
-    for peer in 1..=3_u64 {
-        let mut faults = Faults::default();
-        faults.bandwidth = Some(if peer == slow { 1 << 20 } else { 2 << 20 });
-        faults.queue = LinkQueue::ByLane;
-        cluster.transports[&leader].set_peer(peer.into(), faults);
-    }
-    let local = cluster.members[&slow].lease(10 * SECOND).await.unwrap();
-    let lock = cluster.members[&slow].lock("job", 10 * SECOND).await.unwrap();
-    let remote = cluster.client(100).lease(10 * SECOND).await.unwrap();
-    let mut imports = JoinSet::new();
-    for _ in 0..30 {
-        let writer = Kv::clone(&cluster.members[&leader]);
-        imports.spawn(async move {
-            loop {
-                let _ = writer.put("imported", vec![7; 256 << 10]).await;
-            }
-        });
-    }
-
-    assert!(timeout(45 * SECOND, local.lost()).await.is_err());
-    assert!(timeout(SECOND, lock.lost()).await.is_err());
-    assert!(timeout(SECOND, remote.lost()).await.is_err());
-    assert!(timeout(5 * SECOND, cluster.members[&slow].get("key")).await.is_err(), "the member is behind");
-    assert_eq!(cluster.members[&leader].renew(local.id()).await, Ok(()));
-}

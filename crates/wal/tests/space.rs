@@ -256,15 +256,21 @@ fn segments_on_demand_follow_the_live_records_and_take_a_larger_record() {
     assert_eq!(largest(), 16 << 20);
 }
 
-#[test]
-fn segments_on_demand_shrink_after_a_burst_and_keep_the_live_records() {
-    let disk = SimulatedDisk::new(1);
+/// A log whose segments have grown to hold 56 records of 1 MiB.
+fn after_burst(disk: &SimulatedDisk) -> Log<SimulatedDisk> {
     let mut log = Log::with_disk(disk.clone(), Config::default()).unwrap();
     log.grow_segments_on_demand().unwrap();
     for index in 1..=56 {
         log.append(A, index, &vec![index as u8; 1 << 20]).unwrap();
         log.commit().unwrap();
     }
+    log
+}
+
+#[test]
+fn segments_on_demand_shrink_after_a_burst_and_keep_the_live_records() {
+    let disk = SimulatedDisk::new(1);
+    let mut log = after_burst(&disk);
     assert!(!log.can_shrink(), "the records are live");
     log.remove_prefix(A, 52).unwrap();
     log.commit().unwrap();
@@ -286,13 +292,8 @@ fn segments_on_demand_shrink_after_a_burst_and_keep_the_live_records() {
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_crash_or_a_full_disk_during_a_shrink_loses_nothing() {
     let base = SimulatedDisk::new(1);
-    let mut log = Log::with_disk(base.clone(), Config::default()).unwrap();
-    log.grow_segments_on_demand().unwrap();
-    for index in 1..=56 {
-        log.append(A, index, &vec![index as u8; 1 << 20]).unwrap();
-        log.commit().unwrap();
-    }
-    drop(log);
+    drop(after_burst(&base));
+    let mut has_failed = false;
     for step in 0..24 {
         let disk = base.fork(step);
         let mut log = Log::with_disk(disk.clone(), Config::default()).unwrap();
@@ -304,8 +305,7 @@ fn a_crash_or_a_full_disk_during_a_shrink_loses_nothing() {
             _ => disk.stop_after(disk.operations() + step * 2),
         }
         for _ in 0..5 {
-            // The fault may fail any of these calls.
-            let _ = log.maintain();
+            has_failed |= log.maintain().is_err();
         }
         drop(log);
         disk.set_capacity(None);
@@ -314,4 +314,5 @@ fn a_crash_or_a_full_disk_during_a_shrink_loses_nothing() {
         let records = log.read(A, 0, u64::MAX, usize::MAX).unwrap();
         assert_eq!(Vec::from_iter(records.iter().map(|(_, payload)| payload[0])), Vec::from_iter(48..=56));
     }
+    assert!(has_failed, "no fault has hit the shrink");
 }
