@@ -76,8 +76,10 @@ pub struct Retries<'a, T> {
     next: Option<Pick<T>>,
     /// The current attempt's response, if it was a failure.
     refusal: Option<Refusal>,
-    /// The current attempt has been sent again, and that is not counted yet.
+    /// The current attempt has been sent again after a stale connection.
     has_resent: bool,
+    /// Such a resend has broken too, and is not counted as an attempt yet.
+    has_broken_resend: bool,
     /// A new connection has broken, so the request may crash its handler.
     may_crash: bool,
     hedging: Option<Hedging>,
@@ -145,6 +147,7 @@ impl<T> Retrier<T> {
             next: None,
             refusal: None,
             has_resent: false,
+            has_broken_resend: false,
             may_crash: false,
             hedging: None,
         }
@@ -208,9 +211,9 @@ impl<T> Retries<'_, T> {
     /// at once, on a new connection to the same backend.
     ///
     /// The server may have closed the connection while it was idle. So a resend uses an attempt only if it
-    /// breaks too. Once the request has broken a new connection, each resend uses an attempt, and is left to
-    /// [`retry`](Self::retry) while a backend is untried. Those resends are charged to the budget, because
-    /// the request has reached a server.
+    /// breaks too, and only when each backend has been tried. Once the request has broken a new connection,
+    /// each resend uses an attempt, and is left to [`retry`](Self::retry) while a backend is untried. Those
+    /// resends are charged to the budget, because the request has reached a server.
     pub fn record_stale(&mut self, pick: &mut Pick<T>, is_idempotent: bool) -> bool {
         if self.has_resent {
             self.suspect_crash();
@@ -298,6 +301,7 @@ impl<T> Retries<'_, T> {
     fn begin_attempt(&mut self, pick: Pick<T>) -> Pick<T> {
         self.has_resent = false;
         self.tried.insert(pick.slot.id);
+        self.count_broken_resend();
         if let Some(hedging) = &mut self.hedging {
             hedging.restart();
         }
@@ -306,7 +310,17 @@ impl<T> Retries<'_, T> {
 
     fn suspect_crash(&mut self) {
         self.may_crash = true;
-        if std::mem::take(&mut self.has_resent) {
+        self.has_broken_resend |= std::mem::take(&mut self.has_resent);
+        self.count_broken_resend();
+    }
+
+    /// Counts a broken resend as an attempt, once each backend has been tried.
+    ///
+    /// A process that is being killed can close its connections before its listener, and so break both the
+    /// reused connection and the resend. That must not cost the attempt of a backend that works.
+    fn count_broken_resend(&mut self) {
+        if self.has_broken_resend && !self.has_untried() {
+            self.has_broken_resend = false;
             self.attempts.count_resend();
         }
     }
