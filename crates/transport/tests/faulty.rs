@@ -300,6 +300,22 @@ async fn delayed_messages_never_reach_a_later_incarnation() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_delayed_call_to_a_peer_that_is_down_is_not_sent_even_if_the_peer_restarts() {
+    for restarts in [false, true] {
+        let mut faults = Faults::default();
+        faults.delay = Duration::from_millis(100);
+        let pair = pair(FaultyConfig::default(), faults);
+        pair.network.crash(TWO);
+        let restart = async {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            restarts.then(|| pair.network.join(TWO))
+        };
+        let (ended, _reborn) = tokio::join!(pair.one.call(TWO, Message::new(PROTOCOL, "x")), restart);
+        assert_eq!(ended, Err(CallError::NotSent(Reason::Disconnected)), "restarts: {restarts}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_same_seed_affects_the_same_messages() {
     let mut runs = Vec::new();
     for seed in [1, 1, 2] {

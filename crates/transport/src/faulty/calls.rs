@@ -20,9 +20,11 @@ impl Faulty {
         mut message: Message,
     ) -> Result<Bytes, CallError> {
         let deadline = message.deadline.and_then(|deadline| Instant::now().checked_add(deadline));
+        let is_peer_down;
         let chosen = {
             let mut state = self.shared.lock();
             state.apply_events();
+            is_peer_down = state.epochs.is_down(to);
             ChosenFaults::choose(&mut state, to, &self.shared)
         };
         let left = self.enter(to, &message, &chosen)?;
@@ -35,7 +37,12 @@ impl Faulty {
                     Err(_) => return Err(CallError::DeadlineExceeded { sent: false }),
                 },
             };
-            left.map_err(|_| CallError::Indeterminate(Reason::Disconnected))?;
+            // The link drops a call when the peer's connection changes. Only a call that was made on a
+            // connection can have been in flight.
+            left.map_err(|_| match is_peer_down {
+                true => CallError::NotSent(Reason::Disconnected),
+                false => CallError::Indeterminate(Reason::Disconnected),
+            })?;
         }
         if chosen.lost {
             return Err(self.wait_after_loss(deadline).await);

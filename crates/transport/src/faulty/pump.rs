@@ -44,12 +44,18 @@ pub(super) struct Epochs {
 struct PeerEpoch {
     /// The incarnation in the peer's latest event.
     boot: Option<BootId>,
+    is_down: bool,
     epoch: u64,
 }
 
 impl Epochs {
     pub(super) fn of(&self, peer: NodeId) -> u64 {
         self.peers.get(&peer).map_or(0, |known| known.epoch).wrapping_add(self.missed)
+    }
+
+    /// Whether the peer's latest event says that it has disconnected.
+    pub(super) fn is_down(&self, peer: NodeId) -> bool {
+        self.peers.get(&peer).is_some_and(|known| known.is_down)
     }
 
     fn apply(&mut self, event: PeerEvent) {
@@ -60,10 +66,12 @@ impl Epochs {
                     known.epoch += 1;
                 }
                 known.boot = Some(peer.boot);
+                known.is_down = false;
             }
             PeerEvent::Down { peer, .. } => {
                 let known = self.peers.entry(peer.node).or_default();
                 known.boot = Some(peer.boot);
+                known.is_down = true;
                 known.epoch += 1;
             }
             PeerEvent::Missed { .. } => self.missed += 1,
