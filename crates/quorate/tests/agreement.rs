@@ -179,6 +179,30 @@ async fn a_cluster_shrinks_to_any_of_its_nodes_at_any_pace() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_old_id_of_a_node_with_a_new_disk_does_not_delay_a_change_of_size() {
+    for size in [1, 5] {
+        let deployment = Deployment::new();
+        let mut nodes = Vec::from(deployment.processes().await);
+        let old_id = nodes[0].cluster.node_id();
+        deployment.kill(&nodes[0].cluster).await;
+        std::fs::remove_dir_all(deployment.path("0")).unwrap();
+        nodes[0] = deployment.process(0, 3).await;
+        for (host, node) in nodes.iter_mut().enumerate().rev() {
+            node.cluster.until_safe_to_stop(MINUTE).await.unwrap();
+            deployment.terminate(node).await;
+            *node = deployment.process(host, size).await;
+        }
+        deployment.list(size.max(3));
+        for host in 3..size {
+            nodes.push(deployment.process(host, size).await);
+        }
+        nodes[0].until_voters(size).await;
+        let members = nodes[0].raft.members().await.unwrap();
+        assert!(members.nodes.iter().any(|member| member.id == old_id), "`size` {size} waited for a removal");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_voter_that_keeps_crashing_loses_its_vote_to_a_spare() {
     let deployment = Deployment::new();
     let nodes = deployment.processes().await;

@@ -21,23 +21,13 @@ fn the_cluster_grows_from_one_node_to_five_and_shrinks() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn the_cluster_shrinks_to_one_node_soon_after_new_disks() {
-    let resize = Event { run: |world| Box::pin(run_and_remove_first_ids(world)), ..EVENT };
-    if let Err(report) = crate::run(2_300_005, 3, &[super::new_disk::EVENT, resize]) {
+    if let Err(report) = crate::run(2_300_005, 3, &[super::new_disk::EVENT, EVENT]) {
         panic!("{report}");
     }
 }
 
-/// The status reports the old IDs until they are removed.
-async fn run_and_remove_first_ids(world: &mut World) -> Result {
-    run(world).await?;
-    let node = world.cluster.node(world.nodes()[0]);
-    for id in 1..=3 {
-        node.remove_node(NodeId::new(id), Duration::from_secs(60)).await?;
-    }
-    Ok(())
-}
-
 async fn run(world: &mut World) -> Result {
+    let old_ids = old_ids(world).await?;
     let sizes = if world.nodes().len() == 1 { [3, 5, 3, 1] } else { [5, 3, 1, 3] };
     for size in sizes {
         let old_nodes = world.shuffled_nodes();
@@ -57,5 +47,17 @@ async fn run(world: &mut World) -> Result {
         world.settle().await?;
         world.load.check_all().await;
     }
+    // Once no node has an old ID's address, the status reports that ID as unreachable.
+    let node = world.cluster.node(world.nodes()[0]);
+    for id in old_ids {
+        node.remove_node(id, Duration::from_secs(60)).await?;
+    }
     Ok(())
+}
+
+/// The members that earlier events have left behind, by giving their nodes new disks.
+async fn old_ids(world: &World) -> Result<Vec<NodeId>> {
+    let running = Vec::from_iter(world.nodes().into_iter().map(|node| world.cluster.node(node).node_id()));
+    let members = world.cluster.node(world.nodes()[0]).members().await?;
+    Ok(members.nodes.iter().map(|member| member.id).filter(|id| !running.contains(id)).collect())
 }

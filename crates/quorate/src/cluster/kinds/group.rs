@@ -139,32 +139,6 @@ impl<S: StateMachine, H> Group<S, H> {
     async fn leaders_members(&self) -> Option<Members> {
         timeout(MEMBERS_TIMEOUT, self.node.members()).await.ok()?.ok()
     }
-
-    /// Whether this node is one of two voters, and the running nodes ask for one.
-    ///
-    /// The leader keeps both voters while a silent member's `size` is unknown. The old ID of a node that got
-    /// a new disk is such a member, until it is removed.
-    fn has_surplus_vote(&self, members: &Members) -> bool {
-        let voters = members.voters().count();
-        is_voter(members, self.node.id())
-            && voters < FAULT_TOLERANT_VOTERS_MIN
-            && voters > self.size
-            && self.node.disagreements().is_empty()
-    }
-
-    async fn give_up_surplus_vote(&self, members: &Members) {
-        if !self.has_surplus_vote(members) {
-            return;
-        }
-        let change = Change::new().add_learner(self.node.id(), "").if_version(members.version);
-        match timeout(HAND_OVER_TIMEOUT, self.node.change_members(change)).await {
-            Ok(Ok(_)) => tracing::info!(service = self.service, "gave up this node's vote, before a stop"),
-            Ok(Err(error)) => {
-                tracing::warn!(service = self.service, %error, "cannot give up this node's vote")
-            }
-            Err(_) => tracing::warn!(service = self.service, "this node has not given up its vote yet"),
-        }
-    }
 }
 
 #[async_trait]
@@ -200,17 +174,14 @@ impl<S: StateMachine, H: GroupServer> Service for Group<S, H> {
     }
 
     async fn can_outlast_stop(&self) -> bool {
-        let Some(members) = self.leaders_members().await else { return false };
-        can_do_without(&members, self.node.id()) || self.has_surplus_vote(&members)
+        self.leaders_members().await.is_some_and(|members| can_do_without(&members, self.node.id()))
     }
 
     /// Moves this node's vote to a spare. The number of voters stays the same, so this needs no agreement on
-    /// `size`. Without a spare, the node gives up only a vote that `size` does not ask for.
+    /// `size`.
     async fn hand_over(&self) {
         let Some(members) = self.leaders_members().await else { return };
-        let Some(spare) = successor(&members, self.node.id()) else {
-            return self.give_up_surplus_vote(&members).await;
-        };
+        let Some(spare) = successor(&members, self.node.id()) else { return };
         let change =
             Change::new().add_learner(self.node.id(), "").add_voter(spare, "").if_version(members.version);
         match timeout(HAND_OVER_TIMEOUT, self.node.change_members(change)).await {

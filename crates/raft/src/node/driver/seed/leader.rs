@@ -181,7 +181,10 @@ impl Leader {
         steps.into_iter().find(|(action, _)| self.held.iter().all(|(held, _)| held != action))
     }
 
-    /// The number of voters to keep. A dead member has no say.
+    /// The number of voters to keep.
+    ///
+    /// A voter has a say until it is dead, and a learner only while it answers. The old ID of a node that got
+    /// a new disk is a silent learner until it is removed, and must not hold up a change of the size.
     fn target(&self, leader: NodeId, seed: &Seed, members: &[Member], state: &SeedState) -> usize {
         let wanted = |member: &Member| {
             let heard = state.heard.get(&member.id)?;
@@ -190,7 +193,11 @@ impl Leader {
                 heard.at.elapsed() <= 2 * seed.interval || member.condition <= Condition::Failing;
             is_current.then(|| agreement::wanted_voters(&heard.introduction, seed))
         };
-        let others = members.iter().filter(|it| it.id != leader && it.condition != Condition::Dead);
+        let has_say = |member: &&Member| match member.is_voter {
+            true => member.condition > Condition::Dead,
+            false => member.condition > Condition::Failing,
+        };
+        let others = members.iter().filter(|it| it.id != leader).filter(has_say);
         let voters = members.iter().filter(|it| it.is_voter).count();
         agreement::target(voters, seed.voters(), others.map(wanted))
     }
