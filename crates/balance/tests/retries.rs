@@ -1,5 +1,7 @@
 //! The retry engine, without connections.
 
+#![expect(clippy::unwrap_used, reason = "a test helper panics as its test would")]
+
 use std::time::Duration;
 
 use quorate_balance::retry::{BudgetConfig, Failure, Outcome, Retrier};
