@@ -148,6 +148,25 @@ async fn a_job_that_fails_on_a_member_that_is_behind_passes_to_another_process()
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn an_interval_job_goes_on_during_an_import_that_leaves_its_holder_behind() {
+    let (mut cluster, slow) = with_follower().await;
+    let _first = Job::every("job", 2 * SECOND, |_| async { Ok(()) }).start(&cluster.members[&slow]).unwrap();
+    sleep(5 * SECOND).await;
+    let has_run = Arc::new(Notify::new());
+    let notify = Arc::clone(&has_run);
+    let next = Job::every("job", 2 * SECOND, move |_| {
+        notify.notify_one();
+        async { Ok(()) }
+    });
+    let _second = next.start(&cluster.client(100)).unwrap();
+    let _imports = leave_behind(&cluster, slow).await;
+    for _ in 0..3 {
+        assert!(timeout(30 * SECOND, has_run.notified()).await.is_ok());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stopped_member_renews_no_lease() {
     let (cluster, follower) = with_follower().await;
     let member = &cluster.members[&follower];

@@ -41,9 +41,9 @@ use self::feed::Subscription;
 use self::feed::streams::{Origin, Streams};
 pub(crate) use self::link::Link;
 use self::link::{Answer, Effect, Route};
+use self::protocol::Request;
 pub(crate) use self::protocol::describe;
 pub use self::protocol::{CLIENT_PROTOCOL, FEED_PROTOCOL};
-use self::protocol::{Code, Request};
 pub use self::server::Server;
 #[doc(hidden)]
 pub use self::server::ServiceNames;
@@ -304,21 +304,14 @@ impl<S: Service> Client<S> {
         self.response(self.sessions.propose_in_turn((0, command)).await?)
     }
 
-    /// Like [`propose_urgent`](Self::propose_urgent), but a local client asks the leader's server first. Its
-    /// own node may not have applied the command when the call returns, and sequential queries do not wait
-    /// for that.
-    pub async fn propose_urgent_at_leader(&self, command: S::Command) -> Result<S::Response, ClientError> {
+    /// Like [`propose_urgent`](Self::propose_urgent), but a local client whose node is slow to answer also
+    /// asks another member's server. Its own node may then not have applied the command when the call
+    /// returns, and sequential queries do not wait for that.
+    pub async fn propose_urgent_hedged(&self, command: S::Command) -> Result<S::Response, ClientError> {
         let (version, command) = encode::<S>(command)?;
         let request = Request::Propose { once: None, version, command, is_urgent: true };
-        let link = self.link();
-        let mut attempts = link.attempts();
         // Boxed, to keep the future of other calls small.
-        match Box::pin(link.attempt_at_leader(&request)).await {
-            Some(Ok(answer)) => return self.response(answer),
-            Some(Err(failure)) => attempts.is_in_doubt = failure.code == Code::InDoubt,
-            None => {}
-        }
-        self.response(link.send_now(&request, Effect::Idempotent, attempts).await?)
+        self.response(Box::pin(self.link().send_hedged(&request)).await?)
     }
 
     /// Whether it was made by [`local`](Self::local).

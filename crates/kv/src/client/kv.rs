@@ -48,6 +48,8 @@ pub struct Kv {
     pub(super) is_batching: bool,
     /// Whether it writes the records of jobs, which a full store takes too.
     pub(super) is_exempt: bool,
+    /// Whether its leases outlast a time in which its own member is behind.
+    is_hedging_renewals: bool,
     gets: Arc<Batcher>,
     puts: Arc<Batcher>,
     /// The leases of the dropped locks whose release has not ended.
@@ -87,6 +89,7 @@ impl Kv {
             consistency: Consistency::Linearizable,
             is_batching: false,
             is_exempt: false,
+            is_hedging_renewals: true,
             gets,
             puts,
             releases: tokio::sync::watch::Sender::default(),
@@ -510,11 +513,20 @@ impl Kv {
         .await
     }
 
+    /// Returns a handle whose leases expire while its own member is behind. That suits a holder that cannot
+    /// do its work without the member, and so must give way to another.
+    pub(super) fn without_hedged_renewals(&self) -> Self {
+        Self { is_hedging_renewals: false, ..self.clone() }
+    }
+
     pub(super) async fn propose(&self, command: Command) -> Result<Reply, Error> {
         accepted(match command {
             // A renewal must not queue behind this client's writes, nor wait for a member that is behind,
             // or load would expire its leases.
-            Command::Renew(_) => self.client.propose_urgent_at_leader(StoreCommand(command)).await?,
+            Command::Renew(_) if self.is_hedging_renewals => {
+                self.client.propose_urgent_hedged(StoreCommand(command)).await?
+            }
+            Command::Renew(_) => self.client.propose_urgent(StoreCommand(command)).await?,
             // Boxed, to keep the future of other calls small.
             _ if self.is_exempt => Box::pin(self.propose_exempt(command)).await?,
             _ => self.client.propose(StoreCommand(command)).await?,

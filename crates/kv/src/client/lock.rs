@@ -34,7 +34,6 @@ use tokio::time::{sleep, timeout};
 
 use self::key_watch::KeyWatch;
 pub use crate::types::lease_info::LeaseInfo;
-use crate::types::message::{Command, StoreCommand, accepted};
 use crate::types::txn::Compare;
 use crate::{Condition, Entry, Error, Keys, Kv, Lease, LeaseId, Op, Revision, Scan, Txn, Watch};
 
@@ -210,8 +209,6 @@ impl Lock {
 
     /// Like [`release`](Self::release), but it waits for a majority.
     async fn release_through_outages(mut self) {
-        // A member that is behind may refuse the revocation, while its renewals still reach the leader.
-        drop(self.lease);
         // After a final error, the lease expires.
         let _ = through_outages(|| self.claim.kv.revoke(self.claim.lease)).await;
         self.claim.is_revoked = true;
@@ -321,10 +318,12 @@ impl Queue {
     async fn acquire(&self, value: &[u8], ttl: Duration, losses: &mut usize) -> Result<Lock, Error> {
         let claim = through_outages(|| self.claim(ttl)).await?;
         let renewals = async {
+            // A waiter on a member that is behind would not see its turn, and so must leave the queue.
+            let kv = self.kv.without_hedged_renewals();
             let mut pause = ttl / 3;
             loop {
                 sleep(pause).await;
-                pause = match timeout(ttl / 4, self.renew_claim(&claim)).await {
+                pause = match timeout(ttl / 4, kv.renew(claim.lease)).await {
                     Ok(Ok(())) => {
                         *losses = 0;
                         ttl / 3
@@ -340,13 +339,6 @@ impl Queue {
         };
         let lease = through_outages(|| self.kv.keep_alive(claim.lease)).await?;
         Ok(Lock { claim, lease, token, key_watch: KeyWatch::new() })
-    }
-
-    /// Unlike [`Kv::renew`], it fails on a member that is behind. Such a waiter would not see its turn, and
-    /// so must leave the queue to the others.
-    async fn renew_claim(&self, claim: &Claim) -> Result<(), Error> {
-        let renewal = StoreCommand(Command::Renew(claim.lease));
-        accepted(self.kv.client.propose_urgent(renewal).await?).map(drop)
     }
 
     /// Joins the queue, and returns the fencing token once the claim is the first.

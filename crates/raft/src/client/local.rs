@@ -1,15 +1,18 @@
 //! The calls of a client whose node is in the same process.
 
 use std::any::Any;
+use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
-use tokio::time::{Instant, timeout_at};
+use quorate_core::NodeId;
+use tokio::time::{Instant, sleep, timeout_at};
 
-use super::link::{Answer, Attempts, Link, Route, retry_backoff};
+use super::link::{Answer, Attempts, Effect, Link, Route, retry_backoff};
 use super::protocol::{Code, Failure, Reply, Request};
 use super::server::{Caller, Responder};
 use super::{ClientError, Consistency};
@@ -43,27 +46,43 @@ pub(super) async fn attempt(
 }
 
 impl Link {
-    /// Sends a request to the leader's server, if the route is local and its node follows a leader. The
-    /// node's own answer to a command waits until it has applied that, which takes long if it is behind.
-    pub(super) async fn attempt_at_leader(&self, request: &Request) -> Option<Result<Answer, Failure>> {
-        let Route::Local(responder) = &self.route else { return None };
-        let server = responder.leader_while_in_service().filter(|leader| *leader != responder.id())?;
-        let transport = responder.transport()?;
-        // The other half is for the node's own attempts.
-        let limit = self.config.timeout / 2;
-        let call = pin!(self.call_node(&transport, server, request, limit));
-        let reply = match select(call, pin!(responder.leader_replaced(server))).await {
-            Either::Left((reply, _)) => reply,
-            Either::Right(_) => Err(Code::InDoubt.because(format!("node {server} is no longer the leader"))),
+    /// Sends an idempotent request, and takes the first answer.
+    ///
+    /// A node answers a command only once it has applied it, which takes long if it is behind. So a local
+    /// route also asks another member after [`HEDGE_DELAY`]. That member can be behind too, so the own
+    /// attempt stays open.
+    pub(super) async fn send_hedged(self: &Arc<Self>, request: &Request) -> Result<Answer, ClientError> {
+        let mut attempts = self.attempts();
+        let Route::Local(responder) = &self.route else {
+            return self.send_now(request, Effect::Idempotent, attempts).await;
         };
-        // With the leader's token, sequential reads would wait until this node has caught up.
+        let mut has_hedged = false;
+        let hedge = async {
+            sleep(HEDGE_DELAY).await;
+            if let Some(server) = responder.other_server().await {
+                has_hedged = true;
+                if let Some(answer) = self.attempt_at(responder, server, request).await {
+                    return answer;
+                }
+            }
+            pending().await
+        };
+        let failure =
+            match select(pin!(self.send(request, Effect::Idempotent, &mut attempts)), pin!(hedge)).await {
+                Either::Left((Ok(answer), _)) | Either::Right((answer, _)) => return Ok(answer),
+                Either::Left((Err(failure), _)) => failure,
+            };
+        attempts.is_in_doubt |= has_hedged;
+        Err(attempts.error(failure))
+    }
+
+    /// Sends a local client's request to another member's server. The own attempt reports any failure.
+    async fn attempt_at(&self, responder: &Responder, server: NodeId, request: &Request) -> Option<Answer> {
+        let transport = responder.transport()?;
+        let reply = self.call_node(&transport, server, request, self.config.timeout).await.ok()?;
+        // With that member's token, sequential reads would wait until this node has caught up.
         let token = responder.read_token();
-        Some(reply.and_then(|reply| reply.result).map(|bytes| Answer {
-            bytes,
-            response: None,
-            token,
-            server,
-        }))
+        Some(Answer { bytes: reply.result.ok()?, response: None, token, server })
     }
 
     /// Like [`query`](Self::query), but neither the query nor its answer is encoded. The route must be local.
@@ -104,3 +123,6 @@ impl Link {
 async fn within<T>(deadline: Instant, call: impl Future<Output = T>) -> Result<T, Failure> {
     timeout_at(deadline, call).await.map_err(|_| Code::InDoubt.because("the call timed out"))
 }
+
+/// Much longer than a commit takes, and much shorter than a lease's renewal may take.
+const HEDGE_DELAY: Duration = Duration::from_millis(100);

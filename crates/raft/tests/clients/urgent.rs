@@ -1,11 +1,14 @@
-//! Urgent commands on a node that has all the proposals that it takes.
+//! Urgent commands on a node that has all the proposals that it takes, or is slow to apply them.
 
-use quorate_raft::ProposeError;
-use quorate_raft::client::Client;
-use quorate_transport::Faults;
+use std::sync::{Arc, RwLock};
+
+use quorate_raft::client::{Client, Queryable, Server, ServerConfig};
+use quorate_raft::{ApplyContext, Config, Handle, Memory, Node, ProposeError, SerdeStateMachine};
+use quorate_transport::{Faults, MemoryNetwork};
+use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use super::{CounterService, SECOND};
+use super::{CounterService, SECOND, SEED};
 
 #[tokio::test(start_paused = true)]
 #[cfg_attr(debug_assertions, ignore = "slow")]
@@ -32,5 +35,57 @@ async fn an_urgent_command_passes_the_limits_and_the_waiting_proposals() {
         let ahead = client.propose_urgent(0_u64).await.unwrap();
         assert!((1..=2048).contains(&ahead), "{ahead} commands were ahead");
         assert!(burst.await.unwrap().iter().all(Result::is_ok));
+    }
+}
+
+/// Its `apply` blocks while the lock is held.
+#[derive(Default, Serialize, Deserialize)]
+struct Gated {
+    #[serde(skip)]
+    gate: Arc<RwLock<()>>,
+}
+
+impl SerdeStateMachine for Gated {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, (): (), _: &ApplyContext) {
+        drop(self.gate.read());
+    }
+}
+
+impl Queryable for Gated {
+    type Query = ();
+    type Answer = ();
+
+    fn query(&self, (): ()) {}
+}
+
+#[tokio::test(start_paused = true)]
+#[expect(clippy::await_holding_lock, reason = "the guard stalls a state machine")]
+async fn a_hedged_command_is_answered_on_each_node_while_any_one_does_not_apply() {
+    let network = MemoryNetwork::new(1.into());
+    let mut nodes = Vec::new();
+    let mut servers = Vec::new();
+    for id in 1..=3 {
+        let mut config = Config::new(id).members((1u64..).zip(SEED.split(',')));
+        config.apply_on_thread = true;
+        let transport = Arc::new(network.join(id.into()));
+        let node =
+            Node::start(config, Memory::new(u128::from(id)), Gated::default(), transport).await.unwrap();
+        servers.push(Server::start(&node, ServerConfig::default()).unwrap());
+        nodes.push(node);
+    }
+    while nodes.iter().any(|node| node.health().is_err()) {
+        sleep(SECOND / 10).await;
+    }
+    // A blocked thread would keep the paused clock from advancing.
+    tokio::time::resume();
+    for stalled in &nodes {
+        let gate = stalled.read(|state| Arc::clone(&state.gate)).await.unwrap();
+        let _stall = gate.write().unwrap();
+        for node in &nodes {
+            assert_eq!(Client::local(node).propose_urgent_hedged(().into()).await, Ok(()));
+        }
     }
 }

@@ -40,7 +40,7 @@
 //! | What happens | Result |
 //! |---|---|
 //! | The runner shuts down. | The task is cancelled, and the lock passes on at once. |
-//! | The process crashes, or is cut off. | The lock passes on after its [time to live](Job::with_ttl). |
+//! | The process crashes, is cut off, or uses a member that has fallen behind. | The lock passes on after its [time to live](Job::with_ttl). |
 //! | The task fails or panics. | The runner logs that, pauses, and passes the lock on. The pause doubles from 1 s to a minute, and is at most the interval. |
 //! | A run of an interval job is cancelled, fails or crashes. | The next holder repeats the run, with the same [number](Run::number). |
 //! | No process runs for several intervals. | There is one run, not one for each missed interval. |

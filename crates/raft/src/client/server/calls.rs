@@ -77,20 +77,23 @@ impl Responder {
         self.node.id()
     }
 
-    /// The leader that the node follows, unless the node is out of service. A program on such a node must
-    /// lose its leases, so that another one takes over.
-    pub(in crate::client) fn leader_while_in_service(&self) -> Option<NodeId> {
+    /// The member that is most likely to be up to date: the leader, or the leader's nearest follower.
+    ///
+    /// A node that is out of service gets none. A program on such a node must lose its leases, so that
+    /// another one takes over.
+    pub(in crate::client) async fn other_server(&self) -> Option<NodeId> {
         use Availability::{DiskStalled, NotMember, Quarantined};
         let status = self.node.status();
         if self.is_stopping() || matches!(status.availability, DiskStalled | NotMember | Quarantined) {
             return None;
         }
-        status.leader
-    }
-
-    /// Returns once the node follows `leader` no more, or has stopped.
-    pub(in crate::client) async fn leader_replaced(&self, leader: NodeId) {
-        let _ = self.node.wait(|status| status.leader != Some(leader)).await;
+        let leader = status.leader?;
+        if leader != self.id() {
+            return Some(leader);
+        }
+        let members = self.node.local_members().await.ok()?;
+        let followers = members.nodes.iter().filter(|member| member.id != leader && member.lag.is_some());
+        followers.min_by_key(|follower| follower.lag).map(|follower| follower.id)
     }
 
     pub(in crate::client) fn transport(&self) -> Option<Arc<dyn Transport>> {

@@ -35,7 +35,8 @@ pub struct Runner {
 
 impl Runner {
     pub(super) fn spawn(kv: &Kv, job: Job) -> Self {
-        let kv = kv.for_own_records();
+        // A member that is behind can neither load nor record a run, so its job must pass on.
+        let kv = kv.for_own_records().without_hedged_renewals();
         let name = job.name.as_str().into();
         let reporter = Reporter::new(&job.name);
         let observer = reporter.observer();
