@@ -310,7 +310,10 @@ impl Node {
     /// input.
     pub(crate) fn shut_down(&mut self) {
         self.peers.flush_marks(&mut self.cx);
-        self.cx.outbox.write_state(crate::types::io::STATE_STOPPED, &self.cx.boot.get().to_le_bytes());
+        // Only a start after an unclean stop renews the reservation.
+        if !self.peers.needs_reservation() {
+            self.cx.outbox.write_state(crate::types::io::STATE_STOPPED, &self.cx.boot.get().to_le_bytes());
+        }
         self.cx.outbox.seal();
     }
 }

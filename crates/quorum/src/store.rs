@@ -275,7 +275,8 @@ fn describe_mismatch(wanted: Manner, manner: Manner) -> String {
     if wanted == manner {
         return "has another data type; use the handle for its entry in `Config::keyspaces`".into();
     }
-    format!("is in {manner} mode, not {wanted} mode; use the {manner} handle")
+    let data_types = if manner == Manner::Causal { ", or that of its set, map or counter" } else { "" };
+    format!("is in {manner} mode, not {wanted} mode; use the {manner} handle{data_types}")
 }
 
 impl KeyspaceError {

@@ -84,10 +84,10 @@ async fn a_ttl_out_of_range_is_rejected() {
     }
 }
 
-/// Three nodes, of which the third has a clock that is an hour behind.
-async fn with_a_slow_clock() -> Cluster {
+/// Three nodes, of which the third has a slow clock.
+async fn with_a_clock_behind(lag: Duration) -> Cluster {
     let mut cluster = Cluster::stopped(3);
-    cluster.leads = [(1, HOUR), (2, HOUR)].into();
+    cluster.leads = [(1, lag), (2, lag)].into();
     for node in 1..=3 {
         cluster.start(node, Start::Found).await;
     }
@@ -95,49 +95,57 @@ async fn with_a_slow_clock() -> Cluster {
     cluster
 }
 
+/// The node takes the write, because no hello can show it that its clock was set back.
 #[tokio::test(start_paused = true)]
 async fn a_value_that_is_written_through_a_slow_clock_lives_for_its_ttl() {
-    let cluster = with_a_slow_clock().await;
-    cluster.sessions(3).put_with_ttl("ada", "value", 10 * SECOND).await.unwrap();
-    sleep(9 * SECOND).await;
-    assert_eq!(cluster.sessions(1).get("ada").await, Ok(Some("value".into())));
+    let mut cluster = Cluster::new(3).await;
+    cluster.network.isolate(NodeId::new(3));
+    cluster.set_clock(3, -3600);
     sleep(2 * SECOND).await;
-    assert_eq!(cluster.sessions(1).get("ada").await, Ok(None));
+    cluster.sessions(3).at(Level::ONE).put_with_ttl("ada", "value", 10 * SECOND).await.unwrap();
+    cluster.network.heal_all();
+    let reader = cluster.sessions(1).at(Level::ALL);
+    sleep(9 * SECOND).await;
+    assert_eq!(reader.get("ada").await, Ok(Some("value".into())));
+    sleep(2 * SECOND).await;
+    assert_eq!(reader.get("ada").await, Ok(None));
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_expired_value_is_not_read_through_a_slow_clock() {
-    let cluster = with_a_slow_clock().await;
+    let cluster = with_a_clock_behind(HOUR).await;
     cluster.sessions(1).put_with_ttl("ada", "value", 10 * SECOND).await.unwrap();
     assert_eq!(cluster.sessions(3).get("ada").await, Ok(Some("value".into())));
     sleep(Duration::from_millis(10_100)).await;
     assert_eq!(cluster.sessions(3).get("ada").await, Ok(None));
 }
 
-/// Once the node knows that its clock is wrong, it stores nothing.
+/// The first writes come before the node has confirmed that its clock is wrong.
 #[tokio::test(start_paused = true)]
 async fn a_write_that_a_slow_clock_makes_lose_is_not_acknowledged() {
-    let cluster = with_a_slow_clock().await;
+    let cluster = with_a_clock_behind(HOUR).await;
     cluster.sessions(1).put_with_ttl("ada", "value", 10 * SECOND).await.unwrap();
     let slow = cluster.sessions(3);
-    for (wait, outcome) in [(SECOND / 100, Outcome::Unknown), (2 * SECOND, Outcome::NotDone)] {
+    for wait in [SECOND / 100, 2 * SECOND] {
         sleep(wait).await;
         for result in [slow.put_with_ttl("ada", "value", HOUR).await, slow.delete("ada").await] {
             let error = result.unwrap_err();
             assert!(error.to_string().contains("clock is 3600.0s behind"), "{error}");
-            assert_eq!(error.outcome(), outcome);
+            assert_eq!(error.outcome(), Outcome::NotDone);
         }
     }
 }
 
-/// The node has yet to confirm that its clock is wrong.
+/// The difference is within `drift_max`.
 #[tokio::test(start_paused = true)]
 async fn a_write_through_a_slow_clock_may_lose_to_a_concurrent_one() {
-    let cluster = with_a_slow_clock().await;
+    let cluster = with_a_clock_behind(Duration::from_millis(400)).await;
     let right = cluster.sessions(1);
     let slow = cluster.sessions(3).at(Level::ALL);
     right.put("first", "value").await.unwrap();
     slow.put("second", "value").await.unwrap();
+    // The slow clock passes the timestamps that it has seen.
+    sleep(SECOND / 2).await;
 
     let results = tokio::join!(right.put("ada", "right"), slow.put("ada", "slow"));
     assert_eq!(results, (Ok(()), Ok(())));

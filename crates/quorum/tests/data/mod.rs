@@ -4,6 +4,7 @@
 
 mod backups;
 mod client;
+mod clocks;
 mod compaction;
 mod counters;
 mod drain;
@@ -17,6 +18,7 @@ mod upgrade;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use quorate_core::{ClusterId, NodeId, StoreId, Time};
@@ -45,8 +47,11 @@ struct Cluster {
     stores: BTreeMap<u64, Store>,
     /// How far each node's clock is ahead.
     leads: BTreeMap<u64, Duration>,
+    /// The seconds by which each node's clock has been stepped, in addition to its lead.
+    steps: BTreeMap<u64, Arc<AtomicI64>>,
     /// Whether the nodes have the keyspaces of sets, maps and counters.
     has_data_types: bool,
+    has_sessions: bool,
 }
 
 /// A wall clock that follows Tokio's paused clock.
@@ -61,6 +66,19 @@ impl quorate_clocks::TimeSource for Wall {
     }
 }
 
+/// A wall clock that a test can set while its node runs.
+struct SteppedWall {
+    wall: Wall,
+    seconds: Arc<AtomicI64>,
+}
+
+impl quorate_clocks::TimeSource for SteppedWall {
+    fn now(&self) -> Time {
+        let step = self.seconds.load(Ordering::Relaxed) * 1_000_000_000;
+        Time::from_nanos(self.wall.now().as_nanos().saturating_add_signed(step))
+    }
+}
+
 impl Cluster {
     fn stopped(nodes: u64) -> Self {
         Self {
@@ -71,7 +89,9 @@ impl Cluster {
             disks: BTreeMap::new(),
             stores: BTreeMap::new(),
             leads: BTreeMap::new(),
+            steps: BTreeMap::new(),
             has_data_types: true,
+            has_sessions: true,
         }
     }
 
@@ -98,6 +118,10 @@ impl Cluster {
         cluster
     }
 
+    fn set_clock(&mut self, node: u64, seconds_ahead: i64) {
+        self.steps.entry(node).or_default().store(seconds_ahead, Ordering::Relaxed);
+    }
+
     fn healthy(&self) -> Vec<bool> {
         self.stores.values().map(|store| store.health().is_ok()).collect()
     }
@@ -120,8 +144,10 @@ impl Cluster {
                 (VIEWS, Keyspace::COUNTER),
             ]);
         }
+        if self.has_sessions {
+            config.keyspaces.insert(SESSIONS, Keyspace::LAST_WRITER);
+        }
         config
-            .keyspace(SESSIONS, Keyspace::LAST_WRITER)
             .keyspace("notes".into(), Keyspace::CAUSAL)
             .keyspace("flags".into(), Keyspace::REGISTER)
             .keyspace("locks".into(), Keyspace::CONSENSUS)
@@ -137,6 +163,7 @@ impl Cluster {
         let store_id = StoreId::new(self.started.elapsed().as_nanos() << 16 | u128::from(node));
         let disk = self.disks.entry(node).or_insert_with(|| SimulatedStorage::new(store_id)).clone();
         let wall = Wall { started: self.started, lead: self.leads.get(&node).copied().unwrap_or_default() };
+        let wall = SteppedWall { wall, seconds: Arc::clone(self.steps.entry(node).or_default()) };
         let store = Store::builder(transport, disk, config).wall(wall).start().await.unwrap();
         self.stores.insert(node, store);
     }

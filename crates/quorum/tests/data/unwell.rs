@@ -158,6 +158,28 @@ async fn a_value_is_not_damaged_by_the_loss_of_its_reservation() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lost_reservation_is_renewed_after_a_run_without_peers() {
+    let mut cluster = Cluster::new(3).await;
+    sleep(5 * SECOND).await;
+    let older = cluster.snapshot(1);
+    cluster.sessions(1).put("ada", "session").await.unwrap();
+    let snapshots = [(1, older), (2, cluster.snapshot(2)), (3, cluster.snapshot(3))];
+    for node in 1..=3 {
+        cluster.stop(node).await;
+    }
+    cluster.disks = snapshots.into();
+    cluster.start(1, Start::Join).await;
+    sleep(3 * SECOND).await;
+    cluster.stop(1).await;
+    for node in 1..=3 {
+        cluster.start(node, Start::Join).await;
+    }
+    cluster.ready().await;
+    converge().await;
+    assert_eq!(cluster.sessions(2).at(Level::ALL).get("ada").await, Ok(Some("session".into())));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_copy_from_a_shutdown_uses_no_dot_again() {
     let mut cluster = Cluster::new(3).await;
     cluster.write_each_type(1, "first", 1).await;

@@ -89,8 +89,8 @@ impl Ctx {
     }
 
     /// This node's wall clock, unless most members' clocks are more than `drift_max` ahead of it, or most are
-    /// that far behind. Then it is the median of the known clocks. A node that has confirmed that it is ahead
-    /// also gives way to half of them.
+    /// that far behind. Then it is the median of the known clocks. A node that is ahead, or is comparing its
+    /// clock because it seems to be, also gives way to half of them.
     pub(crate) fn majority_wall(&self) -> Option<Time> {
         let own = self.clock.time(self.now)?;
         let peers = self.peers().into_iter().filter_map(|peer| self.peer_wall(peer));
@@ -98,7 +98,11 @@ impl Ctx {
         walls.sort_unstable();
         let lower_median = walls[(walls.len() - 1) / 2];
         let upper_median = walls[walls.len() / 2];
-        let is_ahead = matches!(self.clock_check, ClockCheck::Ahead(_)) && own > lower_median;
+        let is_ahead = match self.clock_check {
+            ClockCheck::Ahead(_) => own > lower_median,
+            ClockCheck::Pending => own > lower_median + self.config.drift_max,
+            ClockCheck::Agrees | ClockCheck::Unknown | ClockCheck::Behind(_) => false,
+        };
         if is_ahead || own + self.config.drift_max < lower_median {
             Some(lower_median)
         } else if own > upper_median + self.config.drift_max {

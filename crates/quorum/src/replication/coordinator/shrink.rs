@@ -49,13 +49,15 @@ fn has_passed(cx: &Ctx, time: Time) -> bool {
 /// Whether `time`, which has passed here, has also passed on most known clocks of the members, within the
 /// allowed skew.
 fn most_clocks_agree(cx: &Ctx, time: Time) -> bool {
-    // A node that has heard from no peer cannot tell whether its clock is right.
-    if cx.peer_clocks.is_empty() && !cx.peers().is_empty() {
+    let peers = cx.peers();
+    let walls = Vec::from_iter(peers.iter().filter_map(|peer| cx.peer_wall(*peer)));
+    // A node that has heard from no other member cannot tell whether its clock is right.
+    if walls.is_empty() && !peers.is_empty() {
         return false;
     }
     let mut agreeing = 1;
     let mut others = 0;
-    for wall in cx.peers().into_iter().filter_map(|peer| cx.peer_wall(peer)) {
+    for wall in walls {
         if wall + cx.config.drift_max >= time {
             agreeing += 1;
         } else {

@@ -3,7 +3,7 @@
 //!
 //! A hello carries its sender's wall clock. A hello that was delayed makes the sender seem behind, so a peer
 //! that seems behind is greeted again, and the round trip is subtracted from the difference. No delay makes a
-//! peer seem ahead.
+//! peer seem ahead. A peer that is ahead is greeted again too, because only a hello shows its correction.
 //!
 //! The node with the median clock is neither ahead nor behind, so drift never makes all nodes unhealthy. Of
 //! two clocks, the earlier one counts as right, because the other node accepts its timestamps.
@@ -18,6 +18,7 @@ use quorate_core::{NodeId, Time};
 
 use super::{Peers, State};
 use crate::replication::context::{ClockCheck, Ctx};
+use crate::types::crdt::DataType;
 use crate::types::keyspace::Manner;
 
 #[derive(Clone, Debug, Default)]
@@ -33,6 +34,8 @@ pub(super) struct Drift {
     lag: Option<Duration>,
     /// Whether a crash may have lost the last reservation of timestamps, and no new one has been requested.
     needs_reservation: bool,
+    /// Whether the store has a last-writer-wins keyspace. Only that mode refuses writes for a wrong clock.
+    has_timestamps: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -51,11 +54,11 @@ struct Measurement {
 
 impl Peers {
     pub(crate) fn clock_ahead(&self) -> Option<Duration> {
-        self.drift.ahead
+        self.drift.ahead.filter(|_| self.drift.has_timestamps)
     }
 
     pub(crate) fn clock_behind(&self) -> Option<Duration> {
-        self.drift.lag
+        self.drift.lag.filter(|_| self.drift.has_timestamps)
     }
 
     /// Reserves timestamps up to the present, once the clock is known to be right. A timestamp of this node
@@ -63,6 +66,10 @@ impl Peers {
     /// would be damaged on this replica.
     pub(crate) fn renew_reservation(&mut self) {
         self.drift.needs_reservation = true;
+    }
+
+    pub(crate) fn needs_reservation(&self) -> bool {
+        self.drift.needs_reservation
     }
 
     /// Notes the wall clock in a peer's hello.
@@ -87,8 +94,11 @@ impl Peers {
             return;
         }
         self.drift.check_at = cx.now + CHECK_INTERVAL;
-        // Only the last-writer-wins mode rejects timestamps.
-        if !cx.config.keyspaces.values().any(|keyspace| keyspace.manner == Manner::LastWriter) {
+        let mut keyspaces = cx.config.keyspaces.values();
+        self.drift.has_timestamps = keyspaces.clone().any(|keyspace| keyspace.manner == Manner::LastWriter);
+        // A map orders the concurrent values of a field by their times.
+        let has_map = keyspaces.any(|keyspace| keyspace.data_type() == Some(DataType::Map));
+        if !self.drift.has_timestamps && !has_map {
             return;
         }
         self.check_behind(cx);
@@ -114,7 +124,8 @@ impl Peers {
         if let (Some(lag), Some(_)) = (self.drift.lag, cx.clock_lag()) {
             return ClockCheck::Behind(lag);
         }
-        if self.is_starting() {
+        let seems_behind = cx.clock_lag().is_some() && !self.drift.hellos_ahead.is_empty();
+        if self.is_starting() || seems_behind {
             return ClockCheck::Pending;
         }
         let peers = cx.peers();
@@ -148,8 +159,11 @@ impl Peers {
         // The lag is extrapolated from the last handshakes. The others' clocks may have been set back or
         // stopped too since then, so new handshakes must confirm it.
         let lag = cx.clock_lag();
-        if lag.is_some() {
-            for peer in peers {
+        let limit = cx.clock.time(cx.now).map_or(Time::MAX, |own| own + cx.config.drift_max);
+        for peer in peers {
+            // A clock that was corrected would otherwise still count as fast, and confirm the next fast one.
+            let is_ahead = cx.peer_wall(peer).is_some_and(|wall| wall > limit);
+            if lag.is_some() || is_ahead {
                 self.greet(cx, peer);
             }
         }

@@ -1,0 +1,136 @@
+//! Clocks that are stepped and corrected, also while a node runs.
+
+use quorate_core::Outcome;
+use quorate_quorum::Level;
+
+use super::*;
+
+const HOUR: i64 = 3600;
+
+impl Cluster {
+    async fn restart_with_clock(&mut self, node: u64, seconds_ahead: i64) {
+        self.stop(node).await;
+        self.set_clock(node, seconds_ahead);
+        self.start(node, Start::Join).await;
+    }
+
+    async fn sign_in(&self) {
+        self.sessions(1).at(Level::ALL).put_with_ttl("ada", "session", 600 * SECOND).await.unwrap();
+    }
+
+    async fn is_signed_in(&self, node: u64) -> bool {
+        self.sessions(node).get("ada").await.unwrap().is_some()
+    }
+
+    async fn without_sessions(nodes: u64, seconds_ahead: &[i64]) -> Self {
+        let mut cluster = Self::stopped(nodes);
+        cluster.has_sessions = false;
+        for (node, seconds) in (1..=nodes).zip(seconds_ahead) {
+            cluster.set_clock(node, *seconds);
+            cluster.start(node, Start::Found).await;
+        }
+        cluster.ready().await;
+        sleep(5 * SECOND).await;
+        cluster
+    }
+
+    /// Node 2 writes a field, and node 1 writes it concurrently, 2 s later.
+    async fn assert_that_the_later_field_wins(&self) {
+        let orders = |node| self.store(node).map(ORDERS).unwrap().at(Level::ONE);
+        self.network.isolate(NodeId::new(2));
+        orders(2).insert("ada", "address", "old").await.unwrap();
+        sleep(2 * SECOND).await;
+        orders(1).insert("ada", "address", "new").await.unwrap();
+        self.network.heal_all();
+        let order = orders(1).at(Level::ALL).get("ada").await.unwrap();
+        assert_eq!(order.get_all("address").len(), 2);
+        assert_eq!(order.get("address").unwrap(), "new");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_corrected_clock_does_not_vouch_for_the_next_fast_one() {
+    for is_corrected_in_a_partition in [false, true] {
+        let mut cluster = Cluster::new(3).await;
+        cluster.set_clock(3, HOUR);
+        sleep(5 * SECOND).await;
+        if is_corrected_in_a_partition {
+            cluster.network.isolate(NodeId::new(3));
+        }
+        cluster.set_clock(3, 0);
+        sleep(5 * SECOND).await;
+        cluster.network.heal_all();
+        sleep(10 * SECOND).await;
+        cluster.sign_in().await;
+
+        cluster.set_clock(2, HOUR);
+        sleep(20 * SECOND).await;
+        assert_eq!(cluster.healthy(), [true, false, true]);
+        assert_eq!(cluster.sessions(2).put("bob", "session").await.unwrap_err().outcome(), Outcome::NotDone);
+        assert!(cluster.is_signed_in(1).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fast_clock_that_meets_only_a_non_member_deletes_nothing() {
+    let mut cluster = Cluster::new(3).await;
+    cluster.sign_in().await;
+    cluster.stop(1).await;
+    cluster.stop(2).await;
+    cluster.restart_with_clock(3, HOUR).await;
+    cluster.start(4, Start::Join).await;
+    sleep(60 * SECOND).await;
+    cluster.restart_with_clock(3, 0).await;
+    cluster.start(1, Start::Join).await;
+    cluster.start(2, Start::Join).await;
+    sleep(5 * SECOND).await;
+    assert_eq!(cluster.sessions(1).at(Level::ALL).get("ada").await, Ok(Some("session".into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_faster_of_two_clocks_hides_no_live_value_before_it_has_confirmed_its_lead() {
+    for restarts in [false, true] {
+        let mut cluster = Cluster::new(2).await;
+        cluster.sign_in().await;
+        if restarts {
+            cluster.restart_with_clock(2, HOUR).await;
+        } else {
+            cluster.set_clock(2, HOUR);
+        }
+        for step in 0..30 {
+            assert!(cluster.is_signed_in(2).await, "step {step}, restarts: {restarts}");
+            sleep(SECOND / 10).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_starts_with_a_slow_clock_stores_no_write() {
+    for level in [Level::QUORUM, Level::ONE] {
+        let mut cluster = Cluster::new(3).await;
+        cluster.restart_with_clock(3, -HOUR).await;
+        cluster.ready().await;
+        for _ in 0..20 {
+            let error = cluster.sessions(3).at(level).put("ada", "session").await.unwrap_err();
+            assert_eq!(error.outcome(), Outcome::NotDone);
+            sleep(SECOND / 10).await;
+        }
+        assert_eq!(cluster.stored_bytes(SESSIONS), 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn maps_follow_corrected_clocks_in_a_store_without_a_last_writer_keyspace() {
+    let mut cluster = Cluster::without_sessions(3, &[0, -30, -30]).await;
+    cluster.set_clock(2, 0);
+    cluster.set_clock(3, 0);
+    sleep(10 * SECOND).await;
+    cluster.assert_that_the_later_field_wins().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fast_clock_wins_no_field_and_stays_healthy_in_a_store_without_a_last_writer_keyspace() {
+    let cluster = Cluster::without_sessions(2, &[0, HOUR]).await;
+    assert_eq!(cluster.healthy(), [true, true]);
+    cluster.assert_that_the_later_field_wins().await;
+}
