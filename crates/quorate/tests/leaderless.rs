@@ -314,7 +314,8 @@ async fn one_file_from_five_nodes_restores_the_store_for_old_clients() {
     let folder = tempfile::tempdir().unwrap();
     cluster.node(1).back_up(folder.path()).await.unwrap();
     cluster.node(1).verify().await.unwrap();
-    assert_eq!(folder.path().read_dir().unwrap().count(), 1);
+    let names = folder.path().read_dir().unwrap().map(|entry| entry.unwrap().file_name());
+    assert_eq!(names.filter(|name| name != "manifest.json").count(), 1);
     views.increment("0", 1000).await.unwrap();
 
     cluster.restore(folder.path()).await.unwrap();
