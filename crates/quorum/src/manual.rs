@@ -2,6 +2,7 @@
 
 /// [clocks]: crate::manual::operations#corrupt-records-and-wrong-clocks
 /// [consistency]: crate::manual::consistency
+/// [design page]: crate::manual::design#damage-and-clocks
 /// [further limits]: crate::manual::design#sets-maps-and-counters
 /// [access level]: #repository
 /// [upgrade page]: #repository

@@ -68,6 +68,7 @@ impl Peers {
         self.drift.needs_reservation = true;
     }
 
+    #[cfg(feature = "driver")]
     pub(crate) fn needs_reservation(&self) -> bool {
         self.drift.needs_reservation
     }
