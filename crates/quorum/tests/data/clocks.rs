@@ -120,6 +120,16 @@ async fn a_node_that_starts_with_a_slow_clock_stores_no_write() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_field_from_a_fast_clock_loses_to_a_later_one() {
+    for nodes in [2, 3] {
+        let mut cluster = Cluster::new(nodes).await;
+        cluster.restart_with_clock(2, HOUR).await;
+        sleep(3 * SECOND).await;
+        cluster.assert_that_the_later_field_wins().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn maps_follow_corrected_clocks_in_a_store_without_a_last_writer_keyspace() {
     let mut cluster = Cluster::without_sessions(3, &[0, -30, -30]).await;
     cluster.set_clock(2, 0);

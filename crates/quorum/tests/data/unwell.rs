@@ -32,6 +32,14 @@ impl Cluster {
         copy
     }
 
+    /// Writes a session through node 1, whose snapshot lacks both that write and its reservation.
+    async fn snapshots_without_a_reservation(&self) -> [(u64, SimulatedStorage); 3] {
+        sleep(5 * SECOND).await;
+        let older = self.snapshot(1);
+        self.sessions(1).put("ada", "session").await.unwrap();
+        [(1, older), (2, self.snapshot(2)), (3, self.snapshot(3))]
+    }
+
     async fn restart_all_on(&mut self, disks: [(u64, SimulatedStorage); 3]) {
         for node in 1..=3 {
             self.stop(node).await;
@@ -147,10 +155,7 @@ async fn writes_after_a_loss_of_the_last_commits_use_no_dot_again() {
 #[tokio::test(start_paused = true)]
 async fn a_value_is_not_damaged_by_the_loss_of_its_reservation() {
     let mut cluster = Cluster::new(3).await;
-    sleep(5 * SECOND).await;
-    let older = cluster.snapshot(1);
-    cluster.sessions(1).put("ada", "session").await.unwrap();
-    let snapshots = [(1, older), (2, cluster.snapshot(2)), (3, cluster.snapshot(3))];
+    let snapshots = cluster.snapshots_without_a_reservation().await;
     cluster.restart_all_on(snapshots).await;
     converge().await;
     assert_eq!(cluster.sessions(2).at(Level::ALL).get("ada").await, Ok(Some("session".into())));
@@ -160,10 +165,7 @@ async fn a_value_is_not_damaged_by_the_loss_of_its_reservation() {
 #[tokio::test(start_paused = true)]
 async fn a_lost_reservation_is_renewed_after_a_run_without_peers() {
     let mut cluster = Cluster::new(3).await;
-    sleep(5 * SECOND).await;
-    let older = cluster.snapshot(1);
-    cluster.sessions(1).put("ada", "session").await.unwrap();
-    let snapshots = [(1, older), (2, cluster.snapshot(2)), (3, cluster.snapshot(3))];
+    let snapshots = cluster.snapshots_without_a_reservation().await;
     for node in 1..=3 {
         cluster.stop(node).await;
     }
@@ -257,23 +259,6 @@ async fn a_field_shows_the_later_of_two_concurrent_values() {
         let order = orders(3).at(Level::ALL).get(key).await.unwrap();
         assert_eq!(order.get_all("address").len(), 2);
         assert_eq!(order.get("address").unwrap(), "new");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_field_from_a_fast_clock_loses_to_a_later_one() {
-    for nodes in [2, 3] {
-        let mut cluster = Cluster::new(nodes).await;
-        cluster.restart_with_lead(2, 3600 * SECOND).await;
-        let orders = |node| cluster.store(node).map(ORDERS).unwrap().at(Level::ONE);
-        sleep(3 * SECOND).await;
-        cluster.network.isolate(NodeId::new(2));
-        orders(2).insert("ada", "address", "old").await.unwrap();
-        sleep(2 * SECOND).await;
-        orders(1).insert("ada", "address", "new").await.unwrap();
-        cluster.network.heal_all();
-        let order = orders(1).at(Level::ALL).get("ada").await.unwrap();
-        assert_eq!(order.get("address").unwrap(), "new", "{nodes} nodes");
     }
 }
 

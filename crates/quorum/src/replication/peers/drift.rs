@@ -54,11 +54,11 @@ struct Measurement {
 
 impl Peers {
     pub(crate) fn clock_ahead(&self) -> Option<Duration> {
-        self.drift.ahead.filter(|_| self.drift.has_timestamps)
+        if self.drift.has_timestamps { self.drift.ahead } else { None }
     }
 
     pub(crate) fn clock_behind(&self) -> Option<Duration> {
-        self.drift.lag.filter(|_| self.drift.has_timestamps)
+        if self.drift.has_timestamps { self.drift.lag } else { None }
     }
 
     /// Reserves timestamps up to the present, once the clock is known to be right. A timestamp of this node
@@ -125,7 +125,7 @@ impl Peers {
         if let (Some(lag), Some(_)) = (self.drift.lag, cx.clock_lag()) {
             return ClockCheck::Behind(lag);
         }
-        let seems_behind = cx.clock_lag().is_some() && !self.drift.hellos_ahead.is_empty();
+        let seems_behind = !self.drift.hellos_ahead.is_empty() && cx.clock_lag().is_some();
         if self.is_starting() || seems_behind {
             return ClockCheck::Pending;
         }
