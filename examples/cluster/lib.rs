@@ -1,5 +1,4 @@
 //! A replicated key-value store for Redis clients. `README.md` explains how to run it.
-#![warn(deprecated_in_future)]
 #![forbid(unsafe_code)]
 
 mod app;

@@ -1,7 +1,5 @@
 //! One node of a durable key-value store with encrypted traffic. README.md lists its settings.
 
-#![warn(deprecated_in_future)]
-
 use std::process::ExitCode;
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! The Raft simulation: its hosts, clients and operator, and the invariants that it checks.
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![forbid(unsafe_code)]
 
 pub mod invariants;

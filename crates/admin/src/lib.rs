@@ -7,7 +7,6 @@
 #![doc = include_str!("../README.md")]
 //!
 //! <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![forbid(unsafe_code)]
 
 mod arguments;

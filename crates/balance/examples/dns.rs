@@ -3,8 +3,6 @@
 //! `cargo run -p quorate-balance --example dns` runs against its own servers on the addresses of `localhost`.
 //! To make ten connections to a name of yours, add `-- NAME:PORT`.
 
-#![warn(deprecated_in_future)]
-
 use std::error::Error;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;

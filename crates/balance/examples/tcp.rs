@@ -3,8 +3,6 @@
 //! `cargo run -p quorate-balance --example tcp` runs a demonstration on loopback. To proxy your own servers,
 //! add `-- LISTEN_ADDRESS BACKEND_ADDRESS...`.
 
-#![warn(deprecated_in_future)]
-
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;

@@ -6,7 +6,6 @@
 //! [design]: manual::design
 //!
 #![doc = include_str!("../README.md")]
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod affinity;

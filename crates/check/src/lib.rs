@@ -2,7 +2,6 @@
 //! [design]: manual::design
 //!
 #![doc = include_str!("../README.md")]
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -4,8 +4,6 @@
 //! cargo run -p quorate-clocks --example hello_clocks
 //! ```
 
-#![warn(deprecated_in_future)]
-
 use quorate_clocks::{Causality, HybridClock, HybridConfig, LamportClock, VectorClock, WallSource};
 use quorate_core::{NodeId, StoreId};
 

@@ -7,8 +7,6 @@
 //!
 //! It writes `docs/space-time.svg` into the crate. A test compares that file with what this program draws.
 
-#![warn(deprecated_in_future)]
-
 use quorate_clocks::lamport::LamportStamp;
 use quorate_clocks::{Causality, LamportClock, VectorClock, VersionVector};
 use quorate_core::svg::Svg;

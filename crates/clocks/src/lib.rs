@@ -33,7 +33,6 @@
 #![doc = include_str!("../README.md")]
 #![no_std]
 #![doc = "\n<style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>"]
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

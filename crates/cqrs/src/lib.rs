@@ -8,7 +8,6 @@
     not(feature = "wal"),
     doc = "CQRS and event sourcing: aggregates, event stores, projections, an outbox relay and an inbox."
 )]
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod aggregate;

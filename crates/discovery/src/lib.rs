@@ -9,7 +9,6 @@
     not(feature = "registry"),
     doc = "Service discovery: register an instance under a lease, and watch a service as a stream of snapshots."
 )]
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "balance")]

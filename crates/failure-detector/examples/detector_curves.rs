@@ -8,8 +8,6 @@
 //! than five false positives in the calibration half. Recorded traces are also scored in full at each
 //! detector's usual threshold.
 
-#![warn(deprecated_in_future)]
-
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -2,8 +2,6 @@
 //!
 //! `cargo run -p quorate-failure-detector --features tokio --example hello_failure_detector`
 
-#![warn(deprecated_in_future)]
-
 use std::sync::Arc;
 use std::time::Duration;
 

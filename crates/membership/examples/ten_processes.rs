@@ -2,8 +2,6 @@
 //!
 //! Run it with `cargo run -p quorate-membership --example ten_processes`.
 
-#![warn(deprecated_in_future)]
-
 use std::collections::BTreeMap;
 use std::process::Stdio;
 use std::sync::Arc;

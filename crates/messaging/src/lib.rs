@@ -12,7 +12,6 @@
 #![cfg_attr(not(feature = "wal"), doc = "Work queues and publish/subscribe with at-least-once delivery.")]
 //!
 //! <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

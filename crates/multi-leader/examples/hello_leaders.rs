@@ -2,8 +2,6 @@
 //!
 //! `cargo run --example hello_leaders`
 
-#![warn(deprecated_in_future)]
-
 use std::sync::Arc;
 use std::time::Duration;
 

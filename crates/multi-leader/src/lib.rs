@@ -4,7 +4,6 @@
 //!
 #![cfg_attr(feature = "driver", doc = include_str!("../README.md"))]
 #![cfg_attr(not(feature = "driver"), doc = "Multi-leader (active-active) key-value replication.")]
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -2,8 +2,6 @@
 //!
 //! `cargo run -p quorate-net --example custom_connector`
 
-#![warn(deprecated_in_future)]
-
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -2,8 +2,6 @@
 //!
 //! `cargo run -p quorate-net --example hello_net`
 
-#![warn(deprecated_in_future)]
-
 use std::sync::Arc;
 
 use quorate_net::{ClusterId, Endpoint, NodeId};

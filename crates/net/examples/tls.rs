@@ -2,8 +2,6 @@
 //!
 //! `cargo run -p quorate-net --features tls --example tls`
 
-#![warn(deprecated_in_future)]
-
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;

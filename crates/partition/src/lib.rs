@@ -4,7 +4,6 @@
 #![doc = include_str!("../README.md")]
 //!
 //! <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod catalog;

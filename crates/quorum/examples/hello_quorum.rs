@@ -1,7 +1,5 @@
 //! Leaderless replication with quorums of two out of three: `cargo run --example hello_quorum`
 
-#![warn(deprecated_in_future)]
-
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::{ClusterId, Config, Keyspace, KeyspaceId, MemoryStorage, NodeId, Seed, Store};
 use quorate_transport::MemoryNetwork;

@@ -69,7 +69,6 @@
     doc = "Leaderless (Dynamo-style) replication, as a sans-IO state machine."
 )]
 #![doc = "\n<style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>"]
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -1,7 +1,5 @@
 //! Elects one of three processes to run a job. Run it three times, with the arguments 1, 2 and 3.
 
-#![warn(deprecated_in_future)]
-
 use std::{sync::Arc, time::Duration};
 
 use quorate_net::{ClusterId, Endpoint};

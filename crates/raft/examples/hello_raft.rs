@@ -1,6 +1,5 @@
 //! A counter on a single Raft node, with its log in a temporary directory.
 
-#![warn(deprecated_in_future)]
 use std::sync::Arc;
 
 use quorate_raft::state_machine::Schema;

@@ -1,8 +1,6 @@
 //! A replicated counter whose processes are identical. Each needs `SEED`, a name that resolves to all of
 //! them, and `SECRET`. Set `CLUSTER` to the deployment's name.
 
-#![warn(deprecated_in_future)]
-
 use std::env::var;
 
 use quorate_net::tls::{Secret, Tls};

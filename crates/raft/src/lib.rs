@@ -74,7 +74,6 @@
     doc = "Raft consensus. Build the documentation with the default features to get the guide."
 )]
 #![doc = "\n<style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>"]
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -3,7 +3,6 @@
     not(feature = "driver"),
     doc = "Key-value replication: leaderless, single-leader and multi-leader."
 )]
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -1,7 +1,5 @@
 //! Calls a flaky dependency with timeouts, budgeted retries and a circuit breaker.
 
-#![warn(deprecated_in_future)]
-
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Places keys on three nodes, adds a fourth, and prints the keys that move.
 
-#![warn(deprecated_in_future)]
-
 use quorate_ring::movement::diff;
 use quorate_ring::{NodeId, Ring};
 

@@ -1,8 +1,6 @@
 //! Draws a ring before and after a node joins, compared with `hash % n`. Writes SVG to the named file or to
 //! standard output.
 
-#![warn(deprecated_in_future)]
-
 use quorate_core::svg::Svg;
 use quorate_ring::hashing::KeyHash;
 use quorate_ring::movement::diff;

@@ -7,8 +7,6 @@
 //!
 //! Each node is `ID` or `ID:WEIGHT`.
 
-#![warn(deprecated_in_future)]
-
 use std::process::ExitCode;
 
 use quorate_ring::movement::diff;

@@ -4,8 +4,6 @@
 //! Print one run with `QUORATE_SEED=3 cargo run -p quorate-sim --example hello_disk`. To see a failure
 //! report, acknowledge writes in `Task::Ask` instead of `Task::Sync`.
 
-#![warn(deprecated_in_future)]
-
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -2,8 +2,6 @@
 //!
 //! Print one run with `QUORATE_SEED=3 cargo run -p quorate-sim --example hello_sim`.
 
-#![warn(deprecated_in_future)]
-
 use std::time::Duration;
 
 use quorate_sim::{Action, Event, Faults, Node, NodeId, Rng, Seeds, Time, World};

@@ -2,8 +2,6 @@
 //!
 //! `cargo run --example hello_leader`
 
-#![warn(deprecated_in_future)]
-
 use std::sync::Arc;
 
 use quorate_single_leader::storage::MemoryStorage;

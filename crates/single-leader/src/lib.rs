@@ -3,7 +3,6 @@
 //!
 #![cfg_attr(feature = "driver", doc = include_str!("../README.md"))]
 #![cfg_attr(not(feature = "driver"), doc = "Single-leader (primary-backup) key-value replication.")]
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

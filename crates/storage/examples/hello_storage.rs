@@ -1,7 +1,5 @@
 //! A crash loses only the writes that were not synced: `cargo run --example hello_storage`
 
-#![warn(deprecated_in_future)]
-
 use quorate_storage::{Key, KeyspaceId, SimulatedStorage, Storage, StorageError, StoreId, Write};
 
 fn main() -> Result<(), StorageError> {

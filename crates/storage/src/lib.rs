@@ -3,7 +3,6 @@
     not(feature = "testing"),
     doc = "Storage, backups and set reconciliation for quorate's replication crates."
 )]
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

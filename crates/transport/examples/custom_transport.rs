@@ -3,8 +3,6 @@
 //!
 //! `cargo run -p quorate-transport --example custom_transport --features conformance`
 
-#![warn(deprecated_in_future)]
-
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 

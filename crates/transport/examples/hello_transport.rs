@@ -2,8 +2,6 @@
 //!
 //! `cargo run -p quorate-transport --example hello_transport`
 
-#![warn(deprecated_in_future)]
-
 use std::sync::Arc;
 
 use async_trait::async_trait;

@@ -48,7 +48,6 @@
 //!
 #![cfg_attr(any(not(doctest), all(feature = "bincode", feature = "memory")), doc = include_str!("../README.md"))]
 #![doc = "\n<style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>"]
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -106,7 +106,6 @@ impl<Request, Response> Rpc<Request, Response> {
     /// use quorate_transport::{NodeId, ProtocolId, Rpc, Transport};
     ///
     /// # #[cfg(not(feature = "self-describing"))]
-    /// # #[allow(deprecated_in_future)]
     /// # const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
     /// # #[cfg(feature = "self-describing")]
     /// const GREET: Rpc<String, String> = Rpc::named(ProtocolId::USER);
@@ -150,7 +149,6 @@ impl<Request, Response> Rpc<Request, Response> {
     /// use quorate_transport::{ProtocolId, Registration, Rpc, Transport};
     ///
     /// # #[cfg(not(feature = "self-describing"))]
-    /// # #[allow(deprecated_in_future)]
     /// # const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
     /// # #[cfg(feature = "self-describing")]
     /// const GREET: Rpc<String, String> = Rpc::named(ProtocolId::USER);

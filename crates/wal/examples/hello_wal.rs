@@ -1,7 +1,5 @@
 //! Counts its own runs in a log: `cargo run --example hello_wal -- DIRECTORY`.
 
-#![warn(deprecated_in_future)]
-
 use quorate_wal::{Log, StreamId};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

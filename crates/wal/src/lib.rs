@@ -5,7 +5,6 @@
 //! [format]: manual::format
 //!
 #![doc = include_str!("../README.md")]
-#![doc(test(attr(allow(unused), deny(deprecated_in_future))))]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -25,7 +25,6 @@ pub(crate) struct Replicated {
     node: Node<Store>,
 }
 
-#[expect(deprecated_in_future, reason = "`--found` promises what `bootstrap` does")]
 pub(super) async fn start(
     options: &NodeOptions,
     directory: PathBuf,
@@ -266,7 +265,6 @@ mod tests {
     use crate::store::{Condition, Deadline, Expiry, Previous};
 
     async fn single(format_version: u8) -> (Replicated, tempfile::TempDir) {
-        #[expect(deprecated_in_future, reason = "as with `--found`")]
         let (mut config, dir) = (Config::new(1).bootstrap([1]), tempfile::tempdir().unwrap());
         config.format_version = format_version;
         let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));

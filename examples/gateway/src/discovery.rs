@@ -80,7 +80,6 @@ impl Registry {
 /// Starts a registry for this process alone, in memory.
 pub(crate) async fn local_registry() -> Result<registry::Server, BoxError> {
     let transport = Arc::new(Endpoint::builder(CLUSTER, 1.into()).start_client(Tcp)?);
-    #[expect(deprecated_in_future, reason = "this node has no address to list")]
     let config = registry::Config::new(1).bootstrap([1]);
     Ok(registry::Server::start(config, Memory::new(1), transport).await?)
 }

@@ -4,8 +4,6 @@
 //! `upstream` (circuit breaker, load balancer and retries) to `exchange`, which sends it on a connection from
 //! `pool`.
 
-#![warn(deprecated_in_future)]
-
 mod backends;
 mod body;
 mod cli;

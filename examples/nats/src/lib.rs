@@ -1,7 +1,5 @@
 //! A quorate transport over NATS. Each node subscribes to the subject `quorate.CLUSTER.NODE`.
 
-#![warn(deprecated_in_future)]
-
 use std::error::Error;
 
 use async_nats::{Client, Subscriber};

@@ -2,8 +2,6 @@
 //!
 //! `cargo run -p quorate-example-nats -- 127.0.0.1:4222`
 
-#![warn(deprecated_in_future)]
-
 use std::error::Error;
 use std::time::Duration;
 

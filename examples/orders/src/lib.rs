@@ -5,8 +5,6 @@
 //! `nats` and on `postgres`. `roles` runs its parts in a process, `tour` kills those processes under load,
 //! and `audit` checks the result.
 
-#![warn(deprecated_in_future)]
-
 mod audit;
 mod cli;
 mod nats;

@@ -1,7 +1,5 @@
 //! An ordered key-value store on `quorate-sharded`. `README.md` describes its commands.
 
-#![warn(deprecated_in_future)]
-
 mod cli;
 mod client;
 mod demo;

@@ -1,8 +1,6 @@
 //! A web shop that embeds a cluster: products in a key-value store, orders in a state machine, and a job that
 //! ships them.
 
-#![warn(deprecated_in_future)]
-
 mod orders;
 
 use axum::Router;

@@ -1,7 +1,5 @@
 //! One node of the shop. `README.md` lists its settings.
 
-#![warn(deprecated_in_future)]
-
 use std::env;
 use std::error::Error;
 use std::process::ExitCode;

@@ -2,8 +2,6 @@
 //!
 //! Read `tour` first, and then `node.rs`, which is the program that each of the three processes runs.
 
-#![warn(deprecated_in_future)]
-
 mod load;
 mod node;
 mod processes;

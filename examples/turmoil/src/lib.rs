@@ -1,7 +1,5 @@
 //! Runs an [`Endpoint`](quorate_net::Endpoint) on turmoil's TCP. Copy this file into your tests.
 
-#![warn(deprecated_in_future)]
-
 use std::io;
 
 use async_trait::async_trait;

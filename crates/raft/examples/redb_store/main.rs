@@ -1,8 +1,6 @@
 //! A replicated key-value store on disk. Run it three times, with the arguments 1, 2 and 3, and type
 //! `KEY VALUE` to write or `KEY` to read.
 
-#![warn(deprecated_in_future)]
-
 mod store;
 
 use std::error::Error;

@@ -6,8 +6,6 @@
 //! cargo run --release --example overload [OUTPUT_DIRECTORY]
 //! ```
 
-#![warn(deprecated_in_future)]
-
 mod chart;
 mod lab;
 
