@@ -1,13 +1,11 @@
 //! The command line.
 
-use std::ffi::OsString;
 use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use clap::error::ErrorKind;
-use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand, ValueEnum};
 
 /// Runs a replicated key-value store for Redis clients as several local processes.
 #[derive(Debug, Parser)]
@@ -19,24 +17,6 @@ pub struct Cli {
     /// User-facing options.
     #[command(flatten)]
     pub options: Options,
-}
-
-impl Cli {
-    /// Reads the command line.
-    ///
-    /// # Errors
-    ///
-    /// Returns a usage error or the requested help text.
-    pub fn read<T: Into<OsString> + Clone>(args: impl IntoIterator<Item = T>) -> Result<Self, clap::Error> {
-        let cli = Self::try_parse_from(args)?;
-        let Options { cycles, restart_after, .. } = &cli.options;
-        if cycles.is_some() && *restart_after == Some(RestartAfter::Never) {
-            let why = "the cycles wait until killed nodes are back: \
-                       --cycles can't be used with --restart-after never";
-            return Err(Self::command().error(ErrorKind::ArgumentConflict, why));
-        }
-        Ok(cli)
-    }
 }
 
 /// Subcommands for child processes.
@@ -66,29 +46,9 @@ pub struct Options {
     /// Data directory [default: a temporary directory, removed on exit]
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// Delay before a dead node restarts, such as 2s or 500ms, or never [default: 2s]
-    #[arg(long, value_name = "TIME")]
-    pub restart_after: Option<RestartAfter>,
-    /// Demonstrate failover: load data, kill the leader and check for lost writes
-    #[arg(long, conflicts_with = "cycles")]
-    pub tour: bool,
-    /// Input file for --tour and --cycles, one value per line [default: the packages in Cargo.lock]
-    #[arg(long)]
-    pub load: Option<PathBuf>,
-    /// Kill or pause random nodes this many times under load, then check for lost writes
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
-    pub cycles: Option<u32>,
-    /// With --store quorum: kill and pause random nodes under load for this long (at most 30m), then check
-    /// linearizability and replica convergence
-    #[arg(long, value_name = "TIME", value_parser = soak_time)]
-    #[arg(conflicts_with_all = ["tour", "cycles", "load", "restart_after"])]
-    pub soak: Option<Duration>,
-    /// Seed for --cycles and --soak [default: random]
-    #[arg(long)]
-    pub seed: Option<u64>,
-    /// A tour of a few seconds, for tests
-    #[arg(long, hide = true)]
-    pub short: bool,
+    /// Delay before a dead node restarts, such as 2s or 500ms, or never
+    #[arg(long, value_name = "TIME", default_value = "2s")]
+    pub restart_after: RestartAfter,
 }
 
 /// Options for one node.
@@ -187,11 +147,6 @@ impl FromStr for RestartAfter {
     }
 }
 
-fn soak_time(text: &str) -> Result<Duration, String> {
-    let time = time(text)?;
-    if time <= SOAK_MAX { Ok(time) } else { Err("the maximum is 30m, as the history is in memory".into()) }
-}
-
 fn time(text: &str) -> Result<Duration, String> {
     let units = [("ms", 1), ("s", 1000), ("m", 60_000)];
     let split = units.iter().find_map(|(unit, millis)| Some((text.strip_suffix(unit)?, millis)));
@@ -201,11 +156,12 @@ fn time(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_millis(millis.ok_or("the maximum is one day (1440m)")?))
 }
 
-const SOAK_MAX: Duration = Duration::from_secs(30 * 60);
 const DAY_MILLIS: u64 = 24 * 60 * 60 * 1000;
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory as _;
+
     use super::*;
 
     #[test]
@@ -226,18 +182,8 @@ mod tests {
     }
 
     #[test]
-    fn a_tour_and_cycles_exclude_each_other() {
-        assert!(Cli::try_parse_from(["cluster", "--tour", "--cycles", "3"]).is_err());
-        assert!(Cli::try_parse_from(["cluster", "--cycles", "0"]).is_err());
+    fn a_cluster_has_at_most_nine_nodes() {
+        assert!(Cli::try_parse_from(["cluster", "--nodes", "9"]).is_ok());
         assert!(Cli::try_parse_from(["cluster", "--nodes", "10"]).is_err());
-    }
-
-    #[test]
-    fn cycles_without_restarts_are_refused() {
-        let error = Cli::read(["cluster", "--cycles", "3", "--restart-after", "never"]).unwrap_err();
-        assert_eq!(error.exit_code(), 2);
-        assert!(error.to_string().contains("--restart-after never"), "{error}");
-        assert!(Cli::read(["cluster", "--cycles", "3", "--restart-after", "1s"]).is_ok());
-        assert!(Cli::read(["cluster", "--restart-after", "never"]).is_ok());
     }
 }

@@ -4,6 +4,7 @@
 mod app;
 pub mod cap;
 pub mod cli;
+pub mod client;
 pub mod console;
 pub mod control;
 pub mod directory;
@@ -12,6 +13,5 @@ pub mod node;
 pub mod resp;
 pub mod store;
 pub mod supervisor;
-pub mod tour;
 
 pub use app::main;

@@ -11,6 +11,7 @@ mod commands;
 mod hosts;
 #[cfg(target_os = "linux")]
 mod load;
+mod soak;
 
 use std::path::Path;
 use std::process::Stdio;
@@ -119,12 +120,6 @@ fn leader(lines: &[String]) -> usize {
     told.unwrap().0.parse().unwrap()
 }
 
-/// A named figure in the final table.
-fn figure(lines: &[String], name: &str) -> u64 {
-    let figure = lines.iter().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
-    figure.unwrap_or_else(|| panic!("no figure for {name:?} in {lines:#?}"))
-}
-
 /// The port in `node=1 redis=127.0.0.1:40001 pid=4711`.
 fn ports(lines: &[String]) -> Vec<u16> {
     let nodes = lines.iter().filter(|line| line.starts_with("node="));
@@ -141,32 +136,6 @@ async fn ask(port: u16, request: &str) -> String {
         reply.trim_end().to_owned()
     };
     timeout(PATIENCE, asked).await.expect("a node answers in time")
-}
-
-#[tokio::test]
-async fn a_tour_loses_and_duplicates_nothing() {
-    let dir = tempfile::tempdir().unwrap();
-    let (code, lines, errors) = ClusterProcess::start(&["--tour", "--short"], dir.path()).end().await;
-    let text = lines.join("\n");
-    assert_eq!(code, Some(0), "{text}\n{errors}");
-    assert!(lines.iter().any(|line| line == "lost 0 doubled 0"), "{text}");
-    assert!(lines.iter().any(|line| line.starts_with("killing node ")), "{text}");
-    assert_eq!(ports(&lines).len(), 5, "three starts, a restart and a new disk: {text}");
-    assert!(text.contains("votes again"), "{text}");
-    assert!(figure(&lines, "writes acknowledged") > 0, "{text}");
-    assert!(figure(&lines, "keys read back") > 100, "the packages of the lock file: {text}");
-}
-
-#[tokio::test]
-async fn killed_nodes_restart_with_all_acknowledged_writes() {
-    let dir = tempfile::tempdir().unwrap();
-    let (code, lines, errors) =
-        ClusterProcess::start(&["--cycles", "3", "--seed", "7"], dir.path()).end().await;
-    let text = lines.join("\n");
-    assert_eq!(code, Some(0), "{text}\n{errors}");
-    assert!(lines.iter().any(|line| line == "lost 0 doubled 0"), "{text}");
-    assert!(figure(&lines, "writes acknowledged") > 0, "{text}");
-    assert!(figure(&lines, "keys read back") > 0, "{text}");
 }
 
 #[tokio::test]
@@ -314,64 +283,6 @@ async fn a_request_that_needs_a_dead_node_is_refused_as_not_done() {
 
 #[tokio::test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
-async fn a_leaderless_tour_loses_and_duplicates_nothing() {
-    let dir = tempfile::tempdir().unwrap();
-    let cluster = ClusterProcess::start(&["--store", "quorum", "--tour", "--short"], dir.path());
-    let (code, lines, errors) = cluster.end().await;
-    let text = lines.join("\n");
-    assert_eq!(code, Some(0), "{text}\n{errors}");
-    assert!(lines.iter().any(|line| line == "lost 0 doubled 0"), "{text}");
-}
-
-#[tokio::test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-async fn a_soak_loses_nothing_and_converges() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut cluster = ClusterProcess::start(&SOAK, dir.path());
-    cluster.until("healing").await;
-    let (code, lines, errors) = cluster.end().await;
-    let text = lines.join("\n");
-    assert_eq!(code, Some(0), "{text}\n{errors}");
-    assert!(text.contains("replicas converged") && text.contains("history holds"), "{text}");
-    assert!(figure(&lines, "kills") > 0 && figure(&lines, "halts") > 0, "{text}");
-    assert!(figure(&lines, "membership changes") >= 4, "{text}");
-}
-
-/// Keys that are deleted without the clients' knowledge look like lost writes.
-#[tokio::test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
-async fn a_soak_finds_an_injected_loss() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut cluster = ClusterProcess::start(&SOAK, dir.path());
-    let mut lines = cluster.until("seed=").await;
-    let ports = ports(&lines);
-    let run = lines.last().unwrap().split_once("run=").unwrap().1;
-    let keys = (0..32).flat_map(|client| [1, 3].map(|key| format!(" plain:{run}:{client}:{key}")));
-    let request = format!("DEL{}\r\n", keys.collect::<String>());
-    // Delete at every fault and through every node, because some are down. The replies are ignored.
-    let mut open = Vec::new();
-    while let Some(line) = cluster.next_line(&lines).await {
-        if line.starts_with("second=") || line == "healing" {
-            for port in &ports {
-                if let Ok(mut stream) = TcpStream::connect(("127.0.0.1", *port)).await {
-                    let _ = stream.write_all(request.as_bytes()).await;
-                    open.push(stream);
-                }
-            }
-        }
-        if line == "healing" {
-            break;
-        }
-        lines.push(line);
-    }
-    let (code, lines, errors) = cluster.end().await;
-    let text = lines.join("\n");
-    assert_eq!(code, Some(1), "{text}\n{errors}");
-    assert!(text.contains("history VIOLATED at key \"plain:"), "{text}\n{errors}");
-}
-
-#[tokio::test]
-#[cfg_attr(debug_assertions, ignore = "slow")]
 async fn the_cap_theorem_is_observed_and_drawn() {
     let dir = tempfile::tempdir().unwrap();
     let picture = dir.path().join("cap.svg");
@@ -383,5 +294,4 @@ async fn the_cap_theorem_is_observed_and_drawn() {
     assert!(drawn.starts_with("<svg") && drawn.contains("milk"), "{drawn:.200}");
 }
 
-const SOAK: [&str; 8] = ["--store", "quorum", "--nodes", "5", "--soak", "5s", "--seed", "7"];
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::KEY;
-use crate::tour::client::{connect, outcome};
+use crate::client::{connect, outcome};
 
 /// One client request to one node.
 #[derive(Clone, Debug)]

@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 
-pub(crate) use self::quorum::{KEYSPACES, RECORDS_FILE};
+pub use self::quorum::{KEYSPACES, RECORDS_FILE};
 pub(crate) use self::raft::Replicated;
 use crate::cli::{NodeOptions, StoreKind};
 use crate::control::{Order, Report};

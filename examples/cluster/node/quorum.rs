@@ -170,8 +170,10 @@ fn keys_of(op: &Op) -> Vec<Bytes> {
 const NO_TRANSACTIONS: &str =
     "transactions require --store raft; with redis-py, use pipeline(transaction=False)";
 /// Where in its directory a node keeps its records, and in which keyspaces.
-pub(crate) const RECORDS_FILE: &str = "records.redb";
-pub(crate) const KEYSPACES: [KeyspaceId; 3] = [LATEST, CAUSAL, STRONG];
+/// The file of the quorum store's records, in a node's directory.
+pub const RECORDS_FILE: &str = "records.redb";
+/// The quorum store's keyspaces, one for each consistency mode.
+pub const KEYSPACES: [KeyspaceId; 3] = [LATEST, CAUSAL, STRONG];
 
 #[cfg(test)]
 mod tests {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -45,10 +44,6 @@ struct Slot {
     killed: bool,
     // A restart was requested for when it has exited.
     wanted: bool,
-    // The next process gets an empty directory.
-    new_disk: bool,
-    // The previous directory, kept until the new one has caught up.
-    old_disk: Option<PathBuf>,
     // Without a process: when to start one. With a process that is not serving yet: when to kill it.
     due: Option<Instant>,
 }
@@ -100,10 +95,6 @@ impl Keep {
                             process.halt(stands_still);
                         }
                     }
-                    Some(Order::ReplaceDisk(node)) => {
-                        self.nodes.entry(node).and_modify(|slot| (slot.new_disk, slot.wanted) = (true, true));
-                        self.kill(&[node]);
-                    }
                     Some(Order::Cut(nodes)) => self.cut(&nodes),
                     Some(Order::Heal) => self.tell_all(|_| NodeOrder::Heal),
                     Some(Order::Shutdown) | None => break,
@@ -152,12 +143,7 @@ impl Keep {
             faulty: self.plan.faulty,
         };
         slot.starts += 1;
-        let mut moved = Ok(());
-        if std::mem::take(&mut slot.new_disk) {
-            let old = recipe.dir.with_extension(format!("replaced-{}", std::process::id()));
-            moved = std::fs::rename(&recipe.dir, &old).map(|()| slot.old_disk = Some(old));
-        }
-        match moved.and_then(|()| child::start(&recipe, slot.starts, self.sender.clone())) {
+        match child::start(&recipe, slot.starts, self.sender.clone()) {
             Ok(process) => {
                 slot.process = Some(process);
                 slot.due = Some(Instant::now() + START_TIMEOUT);
@@ -198,11 +184,6 @@ impl Keep {
                 }
             }
             What::Reported(Report::Full) => {
-                if let Some(Err(error)) = slot.old_disk.take().map(std::fs::remove_dir_all) {
-                    self.plan
-                        .console
-                        .line(format_args!("cannot remove the old disk of node {node}: {error}"));
-                }
                 self.view.send_modify(|view| view.nodes.entry(node).or_default().full = true);
             }
             What::Reported(Report::Leader { term, leader }) => {

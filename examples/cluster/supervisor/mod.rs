@@ -71,7 +71,6 @@ impl View {
 enum Order {
     Kill(Vec<u64>, oneshot::Sender<()>),
     Start(u64),
-    ReplaceDisk(u64),
     Halt(u64, bool),
     Cut(Vec<u64>),
     Heal,
@@ -171,15 +170,6 @@ impl Cluster {
     /// As [`kill`](Self::kill).
     pub async fn start_again(&self, node: u64) -> Result<(), ClusterError> {
         self.orders.send(Order::Start(node)).await.map_err(|_| ClusterError::Gone)
-    }
-
-    /// Kills a running node, restarts it with an empty directory, and waits until it votes again.
-    pub(crate) async fn replace_disk(&self, node: u64) -> Result<View, ClusterError> {
-        let before = self.wait("every node votes", |view| view.nodes.values().all(|node| node.full)).await?;
-        self.orders.send(Order::ReplaceDisk(node)).await.map_err(|_| ClusterError::Gone)?;
-        let is_back =
-            |view: &View| view.nodes[&node].starts > before.nodes[&node].starts && view.nodes[&node].full;
-        self.wait("the new disk votes", is_back).await
     }
 
     /// Partitions these nodes from the rest, if [`Plan::faulty`] is set. Nodes started later are unaffected.

@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use quorate_examples::directory::Directory;
+use quorate_examples::node::{KEYSPACES, RECORDS_FILE};
 use quorate_quorum::storage::{Key, Redb, Storage as _};
 use quorate_quorum::wire;
 
-use crate::directory::Directory;
-use crate::node::{KEYSPACES, RECORDS_FILE};
-
 /// The record files of the quorum store.
 #[derive(Clone, Debug)]
-pub struct Copies {
+pub(super) struct Copies {
     files: Vec<PathBuf>,
     replicas: usize,
 }
@@ -30,7 +29,7 @@ pub(super) struct Compared {
 
 impl Copies {
     /// Locates the files of all nodes.
-    pub fn of(directory: &Directory) -> Self {
+    pub(super) fn of(directory: &Directory) -> Self {
         let files: Vec<_> =
             (1..=directory.nodes()).map(|node| directory.node(node).join(RECORDS_FILE)).collect();
         Self { replicas: files.len().min(directory.replicas().into()), files }
@@ -85,19 +84,14 @@ fn at_one_moment(file: &Path) -> io::Result<Vec<u8>> {
 
 const READINGS_MAX: usize = 10_000;
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_missing_different_or_extra_copy_counts_as_divergence() {
-        let apart = |copies: [Option<u128>; 4]| {
-            let record = |version| (Key::new(KEYSPACES[0], "key"), version);
-            compare(&copies.map(|copy| copy.map(record).into_iter().collect()), 3).apart
-        };
-        assert_eq!(apart([Some(1), None, Some(1), Some(1)]), 0);
-        assert_eq!(apart([Some(1), None, Some(1), None]), 1);
-        assert_eq!(apart([Some(1), None, Some(1), Some(2)]), 1);
-        assert_eq!(apart([Some(1); 4]), 1);
-    }
+#[test]
+fn a_missing_different_or_extra_copy_counts_as_divergence() {
+    let apart = |copies: [Option<u128>; 4]| {
+        let record = |version| (Key::new(KEYSPACES[0], "key"), version);
+        compare(&copies.map(|copy| copy.map(record).into_iter().collect()), 3).apart
+    };
+    assert_eq!(apart([Some(1), None, Some(1), Some(1)]), 0);
+    assert_eq!(apart([Some(1), None, Some(1), None]), 1);
+    assert_eq!(apart([Some(1), None, Some(1), Some(2)]), 1);
+    assert_eq!(apart([Some(1); 4]), 1);
 }

@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_core::Rng;
+use quorate_examples::client::connect;
+use quorate_examples::supervisor::{Cluster, View};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::choose;
-use crate::console::Console;
-use crate::supervisor::{Cluster, ClusterError, View};
-use crate::tour::client::connect;
+use crate::PATIENCE;
 
 /// Dropping it ends it.
 pub(super) struct Operator {
@@ -23,20 +23,20 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    pub(super) fn start(cluster: &Cluster, mut rng: Rng, console: Console) -> Self {
+    pub(super) fn start(cluster: &Cluster, mut rng: Rng) -> Self {
         let (view, is_ending) = (cluster.watch(), Arc::<AtomicBool>::default());
         let (nodes, ends) = (Vec::from_iter(cluster.view().nodes.into_keys()), Arc::clone(&is_ending));
         let (count, changes) = watch::channel(0);
         let work = async move {
             while !ends.load(Ordering::Relaxed) {
                 let chosen = choose(&nodes, nodes.len().saturating_sub(1).min(2), &mut rng);
-                for (verb, done) in [("REMOVE", "removed"), ("ADD", "added")] {
+                for verb in ["REMOVE", "ADD"] {
                     for node in &chosen {
                         // The caller may be killed, and then another node takes the call over.
                         while !change(&view, verb, *node, &mut rng).await {
                             sleep(PAUSE).await;
                         }
-                        console.line(format_args!("{done}={node}"));
+                        println!("{verb} {node}");
                         count.send_modify(|count| *count += 1);
                     }
                 }
@@ -47,11 +47,10 @@ impl Operator {
     }
 
     /// Waits until all nodes are members again, and returns the number of changes.
-    pub(super) async fn finish(&mut self) -> Result<usize, ClusterError> {
+    pub(super) async fn finish(&mut self) -> usize {
         self.is_ending.store(true, Ordering::Relaxed);
-        let too_slow = |_| ClusterError::Slow("a membership change ends");
-        while timeout(CHANGE_MAX, self.changes.changed()).await.map_err(too_slow)?.is_ok() {}
-        Ok(*self.changes.borrow())
+        while timeout(PATIENCE, self.changes.changed()).await.expect("a membership change ends").is_ok() {}
+        *self.changes.borrow()
     }
 }
 
@@ -64,4 +63,3 @@ async fn change(view: &watch::Receiver<View>, verb: &str, node: u64, rng: &mut R
 }
 
 const PAUSE: Duration = Duration::from_millis(100);
-const CHANGE_MAX: Duration = Duration::from_secs(60);

@@ -12,7 +12,7 @@ use redis::{AsyncConnectionConfig, Client, ErrorKind, RedisError, RedisResult};
 /// # Errors
 ///
 /// Fails if nothing listens there, or if the greeting times out.
-pub(crate) async fn connect(address: SocketAddr, resp3: bool) -> RedisResult<MultiplexedConnection> {
+pub async fn connect(address: SocketAddr, resp3: bool) -> RedisResult<MultiplexedConnection> {
     let protocol = if resp3 { "?protocol=resp3" } else { "" };
     let client = Client::open(format!("redis://{address}/{protocol}"))?;
     let config = AsyncConnectionConfig::new()
@@ -23,7 +23,7 @@ pub(crate) async fn connect(address: SocketAddr, resp3: bool) -> RedisResult<Mul
 
 /// The outcome of a failed write. An error reply gives it by its code, and any other failure leaves it
 /// unknown.
-pub(crate) fn outcome(error: &RedisError) -> Outcome {
+pub fn outcome(error: &RedisError) -> Outcome {
     match error.kind() {
         ErrorKind::Server(_) | ErrorKind::Extension if error.code() != Some("UNKNOWN") => Outcome::NotDone,
         _ => Outcome::Unknown,
@@ -31,7 +31,7 @@ pub(crate) fn outcome(error: &RedisError) -> Outcome {
 }
 
 /// Whether the connection is unusable: the server did not respond, as opposed to responding with an error.
-pub(crate) fn is_broken(error: &RedisError) -> bool {
+pub fn is_broken(error: &RedisError) -> bool {
     !matches!(error.kind(), ErrorKind::Server(_) | ErrorKind::Extension)
 }
 

@@ -11,6 +11,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use quorate_core::{Outcome, Rng};
+use quorate_examples::client::{connect, is_broken, outcome};
+use quorate_examples::supervisor::{Cluster, View};
 use quorate_sim::check::{Call, History, Value};
 use quorate_sim::clients::Recorder;
 use redis::RedisResult;
@@ -19,24 +21,25 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::supervisor::{Cluster, View};
-use crate::tour::client::{connect, is_broken, outcome};
-use crate::tour::verify::{CHUNK, Reader};
+use super::read;
+use crate::PATIENCE;
 
 /// The load. Dropping it ends it.
 pub(super) struct Clients {
     recorder: Recorder,
     tasks: JoinSet<()>,
     is_held: watch::Sender<bool>,
+    succeeded: watch::Sender<u64>,
 }
 
 impl Clients {
-    pub(super) fn start(cluster: &Cluster, run: &str, rng: &mut Rng) -> Self {
-        // The pauses of the clients and the longest soak bound it.
+    pub(super) fn start(cluster: &Cluster, rng: &mut Rng) -> Self {
+        // The pauses of the clients and the length of the test bound it.
         let recorder = Recorder::with_operations_max(usize::MAX);
+        let succeeded = watch::Sender::new(0);
         let client = |process| Client {
             process,
-            run: run.to_owned(),
+            succeeded: succeeded.clone(),
             rng: rng.fork(),
             recorder: recorder.clone(),
             begun: Instant::now(),
@@ -48,7 +51,14 @@ impl Clients {
             .map(client)
             .map(|client| client.work(cluster.watch(), is_held.subscribe()))
             .collect();
-        Self { recorder, tasks, is_held }
+        Self { recorder, tasks, is_held, succeeded }
+    }
+
+    /// Waits for 200 more successful operations.
+    pub(super) async fn progress(&self) {
+        let goal = *self.succeeded.borrow() + 200;
+        let mut succeeded = self.succeeded.subscribe();
+        assert!(timeout(PATIENCE, succeeded.wait_for(|count| *count >= goal)).await.is_ok(), "no progress");
     }
 
     /// Awaits `work`. If that takes long, the clients wait too, because on a busy machine they leave it no
@@ -69,30 +79,33 @@ impl Clients {
         self.tasks.shutdown().await;
     }
 
-    /// The history, with a last read of every key in it; the nodes take turns at these.
-    pub(super) async fn read_all(self, nodes: &[(u64, SocketAddr)]) -> RedisResult<History> {
-        let mut history = self.recorder.history();
+    /// The keys that the clients have used.
+    pub(super) fn keys(&self) -> Vec<String> {
+        let history = self.recorder.history();
         let keys = history.operations().iter().filter_map(|operation| match &operation.key {
             Value::Text(key) => Some(key.to_string()),
             _ => None,
         });
-        let keys = Vec::from_iter(keys.collect::<BTreeSet<_>>());
-        let mut readers: Vec<Reader> = nodes.iter().map(|(_, address)| Reader::new(*address)).collect();
-        for (turn, keys) in keys.chunks(CHUNK).enumerate() {
-            let values: Vec<Option<i64>> =
-                readers[turn % nodes.len()].ask(redis::cmd("MGET").arg(keys)).await?;
+        Vec::from_iter(keys.collect::<BTreeSet<_>>())
+    }
+
+    /// The history, with a last read of every key in it; the nodes take turns at these.
+    pub(super) async fn read_all(self, nodes: &[(u64, SocketAddr)]) -> History {
+        let mut history = self.recorder.history();
+        for (keys, (_, address)) in self.keys().chunks(KEYS_PER_READ).zip(nodes.iter().cycle()) {
+            let values: Vec<Option<i64>> = read(*address, redis::cmd("MGET").arg(keys)).await;
             for (key, value) in keys.iter().zip(values) {
                 let read = history.invoke(LAST_READER, key.as_str().into(), Call::Read);
                 history.returned(read, value.map_or(Value::Nil, Value::Int));
             }
         }
-        Ok(history)
+        history
     }
 }
 
 struct Client {
     process: u64,
-    run: String,
+    succeeded: watch::Sender<u64>,
     rng: Rng,
     recorder: Recorder,
     begun: Instant,
@@ -122,7 +135,11 @@ impl Client {
                     Err(_) => continue,
                 },
             };
-            match self.operate(connection).await {
+            let result = self.operate(connection).await;
+            if result.is_ok() {
+                self.succeeded.send_modify(|count| *count += 1);
+            }
+            match result {
                 Err(error) if is_broken(&error) => drop(connections.remove(&address)),
                 _ => last = Some(address),
             }
@@ -137,12 +154,12 @@ impl Client {
         let call = if self.rng.chance(500_000) { Call::Read } else { Call::Write(value) };
         if self.rng.chance(250_000) {
             let number = self.begun.elapsed().as_secs() + self.rng.range(0..SHARED_KEYS);
-            return self.ask(connection, format!("strong:{}:{number}", self.run), call).await;
+            return self.ask(connection, format!("strong:{number}"), call).await;
         }
         let call = if self.rng.chance(50_000) { Call::Write(Value::Nil) } else { call };
         let place = self.rng.index(self.own.len());
         let kind = if place % 2 == 0 { "causal" } else { "plain" };
-        let key = format!("{kind}:{}:{}:{}", self.run, self.process, self.own[place]);
+        let key = format!("{kind}:{}:{}", self.process, self.own[place]);
         let result = self.ask(connection, key, call).await;
         if result.as_ref().is_err_and(|error| outcome(error) == Outcome::Unknown) || self.rng.chance(100_000)
         {
@@ -173,6 +190,7 @@ impl Client {
 }
 
 const CLIENTS: u64 = 32;
+const KEYS_PER_READ: usize = 64;
 const LOADED_MAX: Duration = Duration::from_secs(10);
 /// The process in the history that reads every key in the end.
 pub(super) const LAST_READER: u64 = CLIENTS;
