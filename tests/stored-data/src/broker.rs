@@ -1,12 +1,10 @@
 //! An embedded broker with a topic and a queue. Each variant of each setting is used.
 
-use std::path::Path;
 use std::time::Duration;
 
-use quorate_messaging::broker::{Due, Resolution, Settlement};
-use quorate_messaging::{
-    Broker, Embedded, GroupConfig, Message, Order, Overflow, Retention, Start, TopicConfig,
-};
+use quorate_messaging::broker::{Due, Settlement};
+use quorate_messaging::settings::{GroupConfig, Order, Overflow, Retention, Start, TopicConfig};
+use quorate_messaging::{Broker, Embedded, Message};
 
 use crate::Result;
 
@@ -44,37 +42,6 @@ async fn create_groups(broker: &Embedded) -> Result {
     late.start = Start::Next;
     broker.create_group("orders", "late", &late).await?;
     Ok(broker.create_group("jobs", "workers", &GroupConfig::default()).await?)
-}
-
-pub(crate) async fn write(data: &Path) -> Result {
-    let broker = Embedded::open(data.join("broker")).await?;
-    create_topics(&broker).await?;
-    for n in 1..=6 {
-        broker.publish("orders", message(n)).await?;
-    }
-    create_groups(&broker).await?;
-
-    // Order 2 is acknowledged, 3 is a dead letter, 4 is discarded, 5 is replayed as 7, and 6 stays leased.
-    let billing = broker.consume("orders", "billing").await?;
-    let leases = billing.fetch(5).await?;
-    billing.settle(&leases[0], Settlement::Ack).await?;
-    for lease in &leases[1..4] {
-        billing.settle(lease, Settlement::DeadLetter("no such customer".into())).await?;
-    }
-    let letters = broker.dead_letters("orders", "billing", 0, 3).await?;
-    broker.resolve("orders", "billing", letters[1].id, Resolution::Discard).await?;
-    broker.resolve("orders", "billing", letters[2].id, Resolution::Replay).await?;
-
-    // Enough acknowledgements for a snapshot of the group's progress. The last job stays leased.
-    let workers = broker.consume("jobs", "workers").await?;
-    for n in 1..=JOBS {
-        broker.publish("jobs", Message::new(n.to_string().into())).await?;
-        let leases = workers.fetch(1).await?;
-        if n < JOBS {
-            workers.settle(&leases[0], Settlement::Ack).await?;
-        }
-    }
-    Ok(broker.close().await?)
 }
 
 #[tokio::test]
@@ -165,39 +132,6 @@ async fn a_released_queue_moves_to_format_2_when_it_needs_to() -> Result {
         Ok(broker.close().await?)
     })
     .await
-}
-
-/// Job 1 is a compacted dead letter, and job 2 is delayed and relocated. The queue `idle` has lost its group
-/// after the second of its three jobs was acknowledged.
-pub(crate) async fn write_format_2(data: &Path) -> Result {
-    // Small segments are compacted early.
-    let config = quorate_wal::Config::with_segment_bytes(64 << 10);
-    let broker = Embedded::with_disk(quorate_wal::Directory::open(data.join("broker-2"))?, config).await?;
-    let mut queue = TopicConfig::default();
-    (queue.retention, queue.message_bytes_max) = (Retention::UntilAcked, 1000);
-    for topic in ["jobs", "idle"] {
-        broker.create_topic(topic, &queue).await?;
-        broker.create_group(topic, "workers", &GroupConfig::default()).await?;
-    }
-    let workers = broker.consume("jobs", "workers").await?;
-    for n in 1..=JOBS {
-        if n == 2 {
-            broker.publish_delayed("jobs", Message::new(message(n).body), Due::After(TEN_YEARS)).await?;
-            continue;
-        }
-        broker.publish("jobs", message(n)).await?;
-        workers.settle(&workers.fetch(1).await?[0], Settlement::DeadLetter("failed".into())).await?;
-        for letter in broker.dead_letters("jobs", "workers", 1, 1).await? {
-            broker.resolve("jobs", "workers", letter.id, Resolution::Discard).await?;
-        }
-    }
-    for n in 1..=3 {
-        broker.publish("idle", message(n)).await?;
-    }
-    let workers = broker.consume("idle", "workers").await?;
-    workers.settle(&workers.fetch(2).await?[1], Settlement::Ack).await?;
-    broker.delete_group("idle", "workers").await?;
-    Ok(broker.close().await?)
 }
 
 #[tokio::test]

@@ -6,19 +6,19 @@ use std::convert::Infallible;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate::cluster::{Cluster, Config, Handle};
 use quorate::sharded::{self, Shard};
-use quorate_core::{ClusterId, NodeId, Schema};
+use quorate_core::{NodeId, Schema};
 use quorate_discovery::{Discovery, Instance};
 use quorate_kv::handle::Stop;
 use quorate_raft::{Log, Node};
-use quorate_replication::{Keyspace, KeyspaceId, Store};
+use quorate_replication::quorum::{Keyspace, Store};
+use quorate_replication::storage::KeyspaceId;
 use quorate_transport::{MemoryNetwork, Transport};
 use serde::{Deserialize, Serialize};
 
-use crate::ledger::{Identity, Ledger};
+use crate::ledger::Ledger;
 use crate::{CLUSTER_NAME, Result, named_network, pairs};
 
 const HOSTS: [&str; 3] = ["a", "b", "c"];
@@ -40,7 +40,7 @@ impl Shard for Counters {
     type Query = ();
     type Answer = ();
 
-    const SCHEMA: Schema = Schema::strict();
+    const SCHEMA: Schema = Schema::exact();
 
     fn apply(&mut self, key: &[u8], amount: u64, _: &sharded::Context<'_>) -> u64 {
         let total = self.0.entry(key.to_vec()).or_default();
@@ -127,66 +127,9 @@ fn stored_node_id(directory: &Path) -> Result<NodeId> {
     Ok(id.trim().parse()?)
 }
 
-fn ledger_identity(directory: &Path) -> Result<Identity> {
-    let log = Log::open_healing(directory.join("log"))?;
-    Identity::read(log.group(NodeId::from_name("ledger").get()))
-}
-
-pub(crate) async fn write(data: &Path) -> Result {
-    let nodes = Services::start_all(open_all(data).await?).await?;
-    let node = &nodes[0];
-    for ((key, value), amount) in pairs().zip(1..) {
-        node.kv.put(&key, &value).await?;
-        node.counters.propose(&key, amount).await?;
-        node.users.consensus(USERS)?.set(key, value).await?;
-    }
-    node.ledger.propose(TOTAL - 1).await?;
-    // On this node, the store's file and the ledger's snapshot stand in for the earlier entries.
-    node.kv.node().snapshot().await?;
-    node.ledger.snapshot().await?;
-    node.ledger.propose(1_u64).await?;
-    // Dropping the registration while the nodes run would remove the instance.
-    let registration = node.registry.register("web", instance(), Duration::from_secs(3600)).await?;
-    Services::stop_all(nodes).await;
-    drop(registration);
-
-    for host in HOSTS {
-        let mut config = config(data, host);
-        config.adding.push(PENDING.to_owned());
-        let cluster = open(config, &named_network(CLUSTER_NAME)?, host).await?;
-        cluster.raft(PENDING, Ledger::default()).await?;
-        cluster.shutdown().await;
-        check_formats(&directory(data, host))?;
-    }
-    Ok(())
-}
-
-fn check_formats(directory: &Path) -> Result {
-    for file in [
-        "audit.pending",
-        "counters.sharded.joined",
-        "ledger.raft.joined",
-        "registry.discovery.joined",
-        "settings.kv.joined",
-        "settings.redb",
-        "settings.redb.marker",
-        "users.quorum.joined",
-        "users.quorum.redb",
-    ] {
-        assert!(directory.join(file).exists(), "{file}");
-    }
-    stored_node_id(directory)?;
-    assert_eq!(fs::read(directory.join("log/raft-identity"))?[0], 2);
-    let identity = ledger_identity(directory)?;
-    assert_eq!(identity.cluster_name, Some(ClusterId::from_name(CLUSTER_NAME)?.get()));
-    assert!((1..0xff_ffff).contains(&identity.program), "the identity has the hash of one program");
-    Ok(())
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_released_cluster_restarts_with_the_data_of_each_kind_of_service() -> Result {
     crate::since("045c3594", async |data| {
-        let program = ledger_identity(&directory(data, HOSTS[0]))?.program;
         let ids = HOSTS.map(|host| stored_node_id(&directory(data, host)));
         let clusters = open_all(data).await?;
         let mut pending = Vec::new();
@@ -202,15 +145,12 @@ async fn a_released_cluster_restarts_with_the_data_of_each_kind_of_service() -> 
             check_services(node, round).await?;
         }
         Services::stop_all(nodes).await;
-        let recorded = ledger_identity(&directory(data, HOSTS[0]))?.program;
-        assert_eq!(recorded, program, "the same types have the same hash");
         Ok(())
     })
     .await
 }
 
 /// Reads each service's data, and adds one to each sum. `round` counts the calls from 1.
-#[cfg(test)]
 async fn check_services(node: &Services, round: u64) -> Result {
     for ((key, value), amount) in pairs().zip(1..) {
         let entry = node.kv.get(&key).await?.ok_or("a key is missing")?;

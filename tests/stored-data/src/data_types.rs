@@ -1,13 +1,9 @@
 //! The leaderless store's sets, maps, counters and values with a time to live, in keyspaces with names.
 
-use std::time::Duration;
-
-use quorate_replication::{Keyspace, KeyspaceId, Store};
+use quorate_replication::quorum::{Keyspace, Store};
+use quorate_replication::storage::KeyspaceId;
 
 use crate::{Result, pairs};
-
-/// A `Cluster` reads the system clock, so the values must outlast the archive.
-const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 pub(crate) fn keyspaces() -> [(KeyspaceId, Keyspace); 4] {
     [
@@ -18,27 +14,7 @@ pub(crate) fn keyspaces() -> [(KeyspaceId, Keyspace); 4] {
     ]
 }
 
-pub(crate) async fn write(store: &Store) -> Result {
-    let carts = store.set("carts")?;
-    let profiles = store.map("profiles")?;
-    let views = store.counter("views")?;
-    let sessions = store.last_writer("sessions".into())?;
-    carts.add("ada", "removed").await?;
-    profiles.insert("ada", "removed", "old").await?;
-    for ((key, value), amount) in pairs().zip(1..) {
-        carts.add("ada", key.clone()).await?;
-        profiles.insert("ada", key.clone(), value.clone()).await?;
-        views.increment(key.clone(), amount).await?;
-        views.increment(key.clone(), -5).await?;
-        sessions.put_with_ttl(key, value, CENTURY).await?;
-    }
-    carts.remove("ada", "removed").await?;
-    profiles.remove("ada", "removed").await?;
-    Ok(())
-}
-
 /// Reads all that [`write`] has written.
-#[cfg(test)]
 pub(crate) async fn check(store: &Store) -> Result {
     let cart = store.set("carts")?.get("ada").await?;
     let profile = store.map("profiles")?.get("ada").await?;
@@ -54,7 +30,6 @@ pub(crate) async fn check(store: &Store) -> Result {
 }
 
 /// Changes a record of each data type, which must build on the stored one.
-#[cfg(test)]
 pub(crate) async fn check_updates(store: &Store) -> Result {
     let carts = store.set("carts")?;
     carts.remove("ada", "key-0").await?;

@@ -2,7 +2,6 @@
 //! directory has the SQLite tables.
 
 use std::convert::Infallible;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,20 +54,11 @@ async fn book(store: &EventStore, seats: u32) -> Result {
 
 /// Relays the bookings after the stored checkpoint to a new queue.
 async fn relay(store: &EventStore) -> Result<Queue<u32>> {
-    let queue = Queue::open(Arc::new(Embedded::memory()), "bookings").await?;
+    let queue = Queue::attach(Arc::new(Embedded::memory()), "bookings").await?;
     let relay = Relay::new(store, "billing", queue.topic())?
         .on::<Flight>(|_, Booked(seats)| Some(Message::new(seats)));
     Projector::start(store, relay).catch_up(Duration::from_secs(30)).await?;
     Ok(queue)
-}
-
-pub(crate) async fn write(data: &Path) -> Result {
-    let store = EventStore::open(data.join("events")).await?;
-    for seats in 1..=5 {
-        book(&store, seats).await?;
-    }
-    relay(&store).await?;
-    book(&store, 6).await
 }
 
 #[tokio::test]
@@ -107,16 +97,6 @@ async fn a_released_relay_resumes_after_its_checkpoint() -> Result {
     .await
 }
 
-/// The commits of an erased stream, one on each line, as a backend stores them. The write-ahead log cannot
-/// erase.
-pub(crate) async fn write_erased(data: &Path) -> Result {
-    let (store, stream) = (EventStore::memory(), StreamId::new(Flight::NAME, "LH400")?);
-    store.append(&stream, 0, &[Booked(1), Booked(2)]).await?;
-    store.erase(&stream).await?;
-    let commits = Vec::from_iter(store.read_all(1, 9).await?.iter().map(Commit::to_bytes));
-    Ok(std::fs::write(data.join("erased.commits"), commits.join(&b'\n'))?)
-}
-
 #[tokio::test]
 async fn released_erased_commits_keep_their_versions() -> Result {
     crate::since("f24fc02", async |data| {
@@ -146,12 +126,6 @@ fn command_digest(commit: &Commit) -> Result<String> {
     let json = String::from_utf8(commit.to_bytes())?;
     let (_, rest) = json.split_once(r#""command_digest":""#).ok_or("the commit has no digest")?;
     Ok(rest.chars().take_while(|character| *character != '"').collect())
-}
-
-pub(crate) async fn write_erased_command(data: &Path) -> Result {
-    let commit = erased_command().await?;
-    assert!(command_digest(&commit)?.starts_with("erased-sha256/"));
-    Ok(std::fs::write(data.join("erased-command.commit"), commit.to_bytes())?)
 }
 
 /// With another digest, a repeat of the erased command would run again.

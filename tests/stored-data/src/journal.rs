@@ -5,11 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_clocks::ManualSource;
+use quorate_clocks::source::ManualSource;
 use quorate_core::Time;
-use quorate_replication::quorum::Seed;
-use quorate_replication::storage::RedbOptions;
-use quorate_replication::{Config, Redb, Store};
+use quorate_replication::quorum::{Config, Seed, Store};
+use quorate_replication::storage::{Redb, RedbOptions};
 use redb::{Database, ReadableDatabase, ReadableTableMetadata, TableDefinition, TableError};
 
 use crate::{CLUSTER_NAME, Result, data_types, named_network};
@@ -43,19 +42,6 @@ fn journal_rows(file: &Path) -> Result<u64> {
     drop(database);
     fs::remove_file(copy)?;
     Ok(rows)
-}
-
-pub(crate) async fn write(data: &Path) -> Result {
-    let running = data.join("running.redb");
-    let store = start(&running, true, WRITTEN).await?;
-    data_types::write(&store).await?;
-    store.last_writer("sessions".into())?.put_with_ttl("brief", "value", HOUR).await?;
-    // Each write was synced before it returned, so the copy is what a crash would leave.
-    fs::copy(&running, data.join(FILE))?;
-    store.shutdown().await;
-    fs::remove_file(running)?;
-    assert!(journal_rows(&data.join(FILE))? >= 100, "each write has a row");
-    Ok(())
 }
 
 #[tokio::test(start_paused = true)]

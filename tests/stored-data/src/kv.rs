@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_kv::{Condition, Handle, Limits, Log, Member, Op, ServerConfig, Store, Txn};
+use quorate_kv::{Handle, Limits, Log, Member, ServerConfig, Store};
 use quorate_transport::MemoryNetwork;
 
-use crate::values::{Profile, profile};
+use crate::values::profile;
 use crate::{Result, pairs, raft_state};
 
 const TTL: Duration = Duration::from_secs(3600);
@@ -25,39 +25,6 @@ pub(crate) async fn start(log: &Path, store: Store) -> Result<Member> {
         .await?)
 }
 
-pub(crate) async fn write(data: &Path) -> Result {
-    let (file, saved) = (data.join("kv.redb"), data.join("kv.saved"));
-    for (log, store) in [("kv-memory", Store::in_memory()), ("kv-disk", Store::open(&file, 1 << 20)?)] {
-        let kv = start(&data.join(log), store).await?;
-        kv.set_limits(limits()).await?;
-        // Revisions 2 to 21.
-        for (key, value) in pairs() {
-            kv.put(key, value).await?;
-        }
-        kv.put_typed::<Profile>("typed", &profile()).await?;
-        let revoked = kv.grant(TTL).await?;
-        kv.put_with_lease("revoked", "old", revoked).await?;
-        kv.put_with_lease("early", "leased", kv.grant(TTL).await?).await?;
-        kv.put("late", "old").await?;
-        kv.node().snapshot().await?;
-        std::fs::copy(&file, &saved)?;
-
-        let put = Op::put_with_lease("late", "leased", kv.grant(2 * TTL).await?);
-        kv.txn(Txn::new().when(Condition::exists("late")).then(put).otherwise(Op::delete("typed"))).await?;
-        kv.revoke(revoked).await?;
-        if log == "kv-disk" {
-            kv.node().backup_to(data.join("kv.backup")).await?;
-        }
-        kv.shutdown().await;
-    }
-    // As after a crash, only the log has the last commands.
-    std::fs::rename(saved, &file)?;
-    assert!(std::fs::read(file)?.starts_with(FILE_VERSION_2));
-    assert!(data.join("kv.redb.marker").exists());
-    Ok(())
-}
-
-#[cfg(test)]
 async fn check(log: &Path, store: Store) -> Result {
     let kv = start(log, store).await?;
     let usage = kv.usage().await?;
@@ -162,7 +129,11 @@ async fn a_released_backup_restores_to_memory_and_to_disk() -> Result {
     crate::since("f24fc02", async |data| {
         assert_eq!(crate::occurrences(&data.join("kv.backup"), b"quorate-kv\x01")?, 1);
         for (log, store) in [("a", Store::in_memory()), ("b", Store::open(data.join("b.redb"), 1 << 20)?)] {
-            quorate_raft::Backup::restore_file(data.join("kv.backup"), Log::open(data.join(log))?, 1)?;
+            quorate_raft::recovery::Backup::restore_file(
+                data.join("kv.backup"),
+                Log::open(data.join(log))?,
+                1,
+            )?;
             check(&data.join(log), store).await?;
         }
         Ok(())

@@ -5,12 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_clocks::ManualSource;
+use quorate_clocks::source::ManualSource;
 use quorate_core::{NodeId, Time};
-use quorate_replication::{
-    AskFirst, Config, Context, Hedge, HintsOnDisk, Keyspace, KeyspaceId, Member, Redb, Repair, Start, Store,
-    View,
-};
+use quorate_replication::quorum::config::{AskFirst, Hedge, Repair, Start};
+use quorate_replication::quorum::hints::HintsOnDisk;
+use quorate_replication::quorum::view::Member;
+use quorate_replication::quorum::{Config, Keyspace, Store, View};
+use quorate_replication::storage::{KeyspaceId, Redb};
 use quorate_transport::MemoryNetwork;
 
 use crate::{Result, pairs};
@@ -45,44 +46,10 @@ async fn start(data: &Path, network: &MemoryNetwork, id: u64, start: Start) -> R
     Ok(builder.wall(ManualSource::new(wall)).start().await?)
 }
 
-pub(crate) async fn write(data: &Path) -> Result {
-    std::fs::create_dir(data.join(STORED_HINTS))?;
-    write_store(&data.join(STORED_HINTS)).await?;
-    write_store(data).await
-}
-
-async fn write_store(data: &Path) -> Result {
-    let network = MemoryNetwork::new(1.into());
-    let node = |id| start(data, &network, id, Start::Found);
-    let (one, two, three) = tokio::try_join!(node(1), node(2), node(3))?;
-    tokio::try_join!(one.filled(), two.filled(), three.filled())?;
-    three.shutdown().await;
-    for sibling in ["a", "b"] {
-        one.causal(CAUSAL)?.put("siblings", sibling, &Context::default()).await?;
-    }
-    one.last_writer(LAST_WRITER)?.put("deleted", "old").await?;
-    one.last_writer(LAST_WRITER)?.delete("deleted").await?;
-    for (key, value) in pairs() {
-        one.causal(CAUSAL)?.put(key.clone(), value.clone(), &Context::default()).await?;
-        one.last_writer(LAST_WRITER)?.put(key.clone(), value.clone()).await?;
-        one.register(REGISTER)?.write(key.clone(), value.clone()).await?;
-        one.consensus(CONSENSUS)?.set(key, value).await?;
-    }
-    // A hint is stored one second after its write.
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    if data.ends_with(STORED_HINTS) {
-        one.backup(data.join("quorum-1.backup")).await?;
-        two.backup(data.join("quorum-2.backup")).await?;
-    }
-    tokio::join!(one.shutdown(), two.shutdown());
-    Ok(())
-}
-
 /// Whether the store's own replica has all the writes that hints cover.
-#[cfg(test)]
 async fn is_complete(store: &Store) -> Result<bool> {
-    let causal = store.causal(CAUSAL)?.at(quorate_replication::Level::ONE);
-    let last_writer = store.last_writer(LAST_WRITER)?.at(quorate_replication::Level::ONE);
+    let causal = store.causal(CAUSAL)?.at(quorate_replication::quorum::Level::ONE);
+    let last_writer = store.last_writer(LAST_WRITER)?.at(quorate_replication::quorum::Level::ONE);
     let mut complete = causal.get("siblings").await?.values == ["a", "b"];
     complete &= last_writer.get("deleted").await?.is_none();
     for (key, value) in pairs() {
@@ -125,7 +92,6 @@ async fn released_backups_of_a_store_become_a_new_cluster() -> Result {
     .await
 }
 
-#[cfg(test)]
 async fn check_store(data: &Path) -> Result {
     let network = MemoryNetwork::new(1.into());
     let node = |id| start(data, &network, id, Start::Join);
@@ -142,7 +108,7 @@ async fn check_store(data: &Path) -> Result {
             assert_eq!(store.consensus(CONSENSUS)?.get(key).await?, Some(value));
         }
     }
-    network.mend_all();
+    network.heal_all();
     while !is_complete(&three).await? {}
     tokio::join!(one.shutdown(), two.shutdown());
     assert!(is_complete(&three).await?, "node 3 answers alone");

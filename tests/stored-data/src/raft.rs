@@ -4,7 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_raft::{Config, Log, Node, RestoreError, StateMachine, Typed};
+use quorate_raft::state_machine::{RestoreError, Typed};
+use quorate_raft::{Config, Log, Node, StateMachine};
 use quorate_transport::MemoryNetwork;
 
 use crate::Result;
@@ -58,23 +59,9 @@ async fn finish(nodes: &[Node<Applied>], count: u8) -> Result {
     Ok(())
 }
 
-pub(crate) async fn write(data: &Path) -> Result {
-    let config = |id| {
-        let mut config = Config::new(id).bootstrap([1, 2, 3]);
-        config.snapshot_after_bytes = 60 * (quorate_raft::ENTRY_OVERHEAD_BYTES as u64 + 1);
-        config.snapshot_keep_entries = 5;
-        config
-    };
-    let nodes = start(data, config).await?;
-    for command in 0..COMMANDS {
-        nodes[0].propose(command).await?;
-    }
-    finish(&nodes, COMMANDS).await
-}
-
 #[tokio::test]
 async fn a_released_log_keeps_its_snapshot_entries_and_hard_state() -> Result {
-    use quorate_raft::{EntryPayload, Standing, Storage};
+    use quorate_raft::storage::{EntryPayload, Standing, Storage};
 
     crate::for_each_release(async |data| {
         let mut logs = Vec::new();

@@ -5,26 +5,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_raft::status::Availability;
-use quorate_raft::{ApplyContext, Config, Log, Node, SerdeStateMachine};
+use quorate_raft::{Config, Log, Node};
 use quorate_transport::MemoryNetwork;
-use serde::{Deserialize, Serialize};
 
-use crate::ledger::{Identity, Ledger};
+use crate::ledger::Ledger;
 use crate::raft_state::start;
 use crate::{Result, find_file};
 
 const TOTAL: u64 = 5;
-
-/// The last command in the log has made the node panic.
-pub(crate) async fn write_panic(data: &Path) -> Result {
-    let log = data.join("raft-panic");
-    let node = start(log.clone(), Ledger::default()).await?;
-    node.propose(TOTAL).await?;
-    assert!(node.propose(u64::MAX).await.is_err());
-    node.stopped().await;
-    assert_eq!(fs::read(find_file(&log, "poison")?)?.last_chunk::<17>().map(|record| record[0]), Some(1));
-    Ok(fs::write(data.join("panic.index"), node.status().last.index.to_string())?)
-}
 
 #[tokio::test]
 async fn a_released_record_of_a_panic_names_the_command_to_skip() -> Result {
@@ -60,37 +48,6 @@ fn with_quarantine(id: u64) -> Config {
     config
 }
 
-/// Node 3 has a wrong total in its snapshot. It has stopped after its quarantine began, and before it was
-/// rebuilt.
-pub(crate) async fn write_quarantine(data: &Path) -> Result {
-    let network = MemoryNetwork::new(1.into());
-    let mut nodes = Vec::new();
-    for id in 1..=3 {
-        let state = Ledger { total: if id == 3 { 1000 } else { 0 }, ..Ledger::default() };
-        nodes.push(start_member(data, &network, Config::new(id).bootstrap([1, 2, 3]), state).await?);
-    }
-    nodes[0].wait(|status| status.leader.is_some()).await?;
-    nodes[0].propose(TOTAL).await?;
-    assert_eq!(nodes[2].read(|ledger| ledger.total).await?, 1000 + TOTAL);
-    nodes[2].snapshot().await?;
-    for node in nodes {
-        node.shutdown().await;
-    }
-
-    let network = MemoryNetwork::new(1.into());
-    let one = start_member(data, &network, with_quarantine(1), Ledger::default()).await?;
-    let two = start_member(data, &network, with_quarantine(2), Ledger::default()).await?;
-    one.wait(|status| status.availability == Availability::Ready).await?;
-    let three = start_member(data, &network, with_quarantine(3), Ledger::default()).await?;
-    three.wait(|status| status.availability == Availability::Quarantined).await?;
-    network.isolate(3.into());
-    for node in [three, two, one] {
-        node.shutdown().await;
-    }
-    assert!(Identity::read(Log::open(data.join("quarantine-3"))?)?.is_quarantined);
-    Ok(())
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_released_replica_stays_quarantined_until_it_is_rebuilt() -> Result {
     crate::since("045c3594", async |data| {
@@ -111,43 +68,11 @@ async fn a_released_replica_stays_quarantined_until_it_is_rebuilt() -> Result {
     .await
 }
 
-/// A [`Ledger`] without its owner, and with a lenient schema.
-#[derive(Default, Serialize, Deserialize)]
-struct Anonymous {
-    total: u64,
-}
-
-impl SerdeStateMachine for Anonymous {
-    type Command = u64;
-    type Response = u64;
-
-    fn apply(&mut self, amount: u64, _: &ApplyContext) -> u64 {
-        self.total += amount;
-        self.total
-    }
-}
-
-/// A program without the field `owner` has replaced the snapshot, so only the backup beside the log has the
-/// field.
-pub(crate) async fn write_dropped_field(data: &Path) -> Result {
-    let log = data.join("raft-dropped-field");
-    let node = start(log.clone(), Ledger { total: 0, owner: "ada".to_owned() }).await?;
-    node.propose(TOTAL).await?;
-    node.snapshot().await?;
-    node.shutdown().await;
-
-    let node = start(log.clone(), Anonymous::default()).await?;
-    node.propose(1_u64).await?;
-    node.snapshot().await?;
-    node.shutdown().await;
-    find_file(&log, "+owner.backup").map(drop)
-}
-
 #[tokio::test]
 async fn a_released_backup_of_a_dropped_field_is_listed_and_has_the_field() -> Result {
     crate::since("045c3594", async |data| {
         let log = data.join("raft-dropped-field");
-        let backup = quorate_raft::Backup::load(find_file(&log, "raft-dropped-0-")?)?;
+        let backup = quorate_raft::recovery::Backup::load(find_file(&log, "raft-dropped-0-")?)?;
         let saved = backup.check(Ledger::default())?;
         assert_eq!(saved.owner, "ada");
         assert_eq!(saved.total, TOTAL);

@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use quorate_raft::coordination::{Coordinator, LockTable};
-use quorate_raft::{
-    ApplyContext, Checkpoint, Config, DiskStateMachine, Log, Node, OnDisk, ResponseCodec, SerdeStateMachine,
-    SnapshotWriter, StateMachine, Typed,
+use quorate_raft::state_machine::{
+    Checkpoint, DiskStateMachine, OnDisk, ResponseCodec, SnapshotWriter, Typed,
 };
+use quorate_raft::{ApplyContext, Config, Log, Node, SerdeStateMachine, StateMachine};
 use quorate_transport::MemoryNetwork;
 use serde::{Deserialize, Serialize};
 
@@ -99,40 +99,6 @@ pub(crate) async fn database(data: &Path) -> Result<Node<OnDisk<Database>>> {
     start(data.join("raft-database"), OnDisk::new(database)).await
 }
 
-pub(crate) async fn write(data: &Path) -> Result {
-    let history = start(data.join("raft-sessions"), History::default()).await?;
-    let database = database(data).await?;
-    for command in 0..COMMANDS {
-        database.propose(command).await?;
-        if let Some((file, _)) = SESSIONS.iter().find(|(_, own)| *own == command) {
-            let session = history.open_session().await?;
-            fs::write(data.join(file), session.to_string())?;
-            history.propose_once(session, 7, command).await?;
-        } else {
-            history.propose(command).await?;
-        }
-    }
-    fs::write(data.join("stamps"), history.read(|history| stamps(&history.0)).await?)?;
-    history.backup().await?.save(data.join("raft.backup"))?;
-    history.wait(|status| status.snapshot.index > 0).await?;
-    database.wait(|status| status.snapshot.index > 0).await?;
-    tokio::join!(history.shutdown(), database.shutdown());
-
-    let locks = Coordinator::new(start(data.join("raft-locks"), LockTable::default()).await?);
-    let mut leases = Vec::new();
-    for name in LOCKS {
-        let lease = locks.campaign(name, &format!("{name} holder"), TTL).await?;
-        fs::write(data.join(format!("{name}.token")), lease.token().to_string())?;
-        leases.push(lease);
-        for _ in 0..if name == LOCKS[0] { 11 } else { 1 } {
-            locks.lock("released", TTL).await?.release().await?;
-        }
-    }
-    locks.node().wait(|status| status.snapshot.index > 0).await?;
-    locks.shutdown().await;
-    Ok(())
-}
-
 fn stamps(history: &[(u8, SystemTime)]) -> String {
     let line = |(command, time): &(u8, SystemTime)| {
         format!("{command} {}\n", time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos())
@@ -142,9 +108,8 @@ fn stamps(history: &[(u8, SystemTime)]) -> String {
 
 /// Checks that the log is in format 2 and has entries after a snapshot. Returns the number of the snapshot's
 /// parts.
-#[cfg(test)]
 pub(crate) fn check_format(directory: &Path) -> Result<usize> {
-    use quorate_raft::Storage;
+    use quorate_raft::storage::Storage;
 
     let recovered = Log::open(directory)?.recover()?;
     assert!(recovered.last > recovered.snapshot.ok_or("the snapshot is missing")?.last.index + 1);
@@ -153,7 +118,6 @@ pub(crate) fn check_format(directory: &Path) -> Result<usize> {
     Ok(log.list_sealed()?.iter().filter(|name| name.starts_with("parts-0-p-")).count())
 }
 
-#[cfg(test)]
 pub(crate) async fn check_history(data: &Path, log: PathBuf) -> Result {
     let node = start(log, History::default()).await?;
     for (file, command) in SESSIONS {
@@ -184,7 +148,7 @@ async fn a_released_streamed_snapshot_and_log_keep_sessions_and_stamps() -> Resu
 async fn a_released_backup_restores_commands_and_sessions() -> Result {
     crate::since("82db914", async |data| {
         assert!(fs::read(data.join("raft.backup"))?.starts_with(b"quorate-raft-backup\0\x01"));
-        quorate_raft::Backup::load(data.join("raft.backup"))?
+        quorate_raft::recovery::Backup::load(data.join("raft.backup"))?
             .restore(Log::open(data.join("restored"))?, 1)?;
         check_history(data, data.join("restored")).await
     })

@@ -35,32 +35,6 @@ async fn upgrade<const VERSION: u32>(log: &Path) -> Result<Node<Versions<VERSION
     Ok(node)
 }
 
-pub(crate) async fn write(data: &Path) -> Result {
-    let node = upgrade::<5>(&data.join("raft-versions")).await?;
-    let session = node.open_session().await?;
-    fs::write(data.join("versions.session"), session.to_string())?;
-    node.propose_once(session, 1, profile()).await?;
-    node.snapshot().await?;
-    node.propose(profile()).await?;
-    node.shutdown().await;
-    let node = upgrade::<6>(&data.join("raft-versions")).await?;
-    node.reset_time().await?;
-    node.propose(profile()).await?;
-    node.backup_to(data.join("versions.backup")).await?;
-    node.shutdown().await;
-
-    let data = &data.join("idle-sessions");
-    fs::create_dir(data)?;
-    let (node, mut sessions) = (database(data).await?, Vec::new());
-    for command in 0..SESSIONS {
-        let session = node.open_session().await?;
-        node.propose_once(session, 7, command).await?;
-        sessions.push(session.to_string());
-    }
-    node.shutdown().await;
-    Ok(fs::write(data.join("sessions"), sessions.join("\n"))?)
-}
-
 #[tokio::test]
 async fn a_released_log_and_backup_keep_the_application_version_of_each_command() -> Result {
     crate::since("f24fc02", async |data| {
@@ -73,11 +47,15 @@ async fn a_released_log_and_backup_keep_the_application_version_of_each_command(
         let header = bytes.windows(25).find(|header| header.starts_with(b"\xffquorate-raft\0\x9dS"));
         assert_eq!(header.map(|header| header[24]), Some(2));
         // A backup has the application version only in its session table.
-        quorate_raft::Backup::restore_file(&backup, quorate_raft::Log::open(data.join("refused"))?, 1)?;
+        quorate_raft::recovery::Backup::restore_file(
+            &backup,
+            quorate_raft::Log::open(data.join("refused"))?,
+            1,
+        )?;
         let refusal =
             upgrade::<5>(&data.join("refused")).await.err().ok_or("an older program has started")?;
         assert!(refusal.to_string().contains("application version"), "{refusal}");
-        quorate_raft::Backup::restore_file(backup, quorate_raft::Log::open(&restored)?, 1)?;
+        quorate_raft::recovery::Backup::restore_file(backup, quorate_raft::Log::open(&restored)?, 1)?;
         let session = fs::read_to_string(data.join("versions.session"))?.parse()?;
         for log in [log, restored] {
             let node = upgrade::<7>(&log).await?;

@@ -29,18 +29,6 @@ async fn start(data: &Path) -> Result<(Discovery, Server)> {
     Ok((Discovery::new(server.client()), server))
 }
 
-pub(crate) async fn write(data: &Path) -> Result {
-    let (discovery, server) = start(data).await?;
-    let mut registrations = Vec::new();
-    for n in 0..INSTANCES {
-        registrations.push(discovery.register("orders", instance(n), TTL).await?);
-    }
-    server.raft().wait(|status| status.snapshot.index > 0).await?;
-    registrations.remove(0).deregister().await?;
-    server.shutdown().await;
-    Ok(())
-}
-
 #[tokio::test]
 async fn a_released_registry_lists_its_instances_and_accepts_more() -> Result {
     crate::since("82db914", async |data| {

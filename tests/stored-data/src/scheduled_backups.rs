@@ -12,7 +12,7 @@ use quorate_kv::handle::Stop;
 use quorate_kv::lock::job::JobEvent;
 use quorate_raft::client::Queryable;
 use quorate_raft::{ApplyContext, Node, SerdeStateMachine};
-use quorate_replication::Store;
+use quorate_replication::quorum::Store;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{self, Counters};
@@ -93,7 +93,6 @@ impl Services {
         assert!(matches!(stop, Stop::Shutdown), "{stop:?}");
     }
 
-    #[cfg(test)]
     async fn check(&self) -> Result {
         for ((key, value), amount) in pairs().zip(1..) {
             assert_eq!(self.kv.get(&key).await?.ok_or("a key is missing")?.value, value);
@@ -123,31 +122,6 @@ fn names(directory: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// The first backup has the key-value store's history, and the second does not.
-pub(crate) async fn write(data: &Path) -> Result {
-    let node = Services::start(config(&data.join(DIRECTORY))).await?;
-    data_types::write(&node.start_leaderless().await?).await?;
-    for ((key, value), amount) in pairs().zip(1..) {
-        node.kv.put(&key, &value).await?;
-        node.counters.propose(&key, amount).await?;
-    }
-    node.notes.propose("in the snapshot".to_owned()).await?;
-    node.notes.snapshot().await?;
-    node.notes.propose("in the log".to_owned()).await?;
-    // Dropping the registration while the node runs would remove the instance.
-    let registration = node.registry.register("web", cluster::instance(), Duration::from_secs(3600)).await?;
-
-    let backups = Backups::new(data.join(BACKUPS), INTERVAL);
-    assert_eq!(node.back_up(backups.clone()).await?, 1);
-    assert_eq!(node.back_up(backups.without_history()).await?, 2);
-    node.stop().await;
-    drop(registration);
-    for folder in names(&data.join(BACKUPS))? {
-        assert_eq!(names(&data.join(BACKUPS).join(folder))?, FILES);
-    }
-    Ok(())
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_released_node_restarts_with_each_data_type_and_continues_its_backups() -> Result {
     crate::since("9bbc8f43", async |data| {
@@ -171,7 +145,8 @@ async fn a_released_node_restarts_with_each_data_type_and_continues_its_backups(
 #[tokio::test(start_paused = true)]
 async fn each_released_scheduled_backup_restores_each_service() -> Result {
     use quorate_core::NodeId;
-    use quorate_raft::{Backup, Log};
+    use quorate_raft::Log;
+    use quorate_raft::recovery::Backup;
 
     crate::since("9bbc8f43", async |data| {
         let folders = names(&data.join(BACKUPS))?;

@@ -6,7 +6,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_kv::handle::Stop;
 use quorate_kv::sharded::{Config, Server, ShardedKv};
@@ -37,34 +36,6 @@ pub(crate) async fn stop([one, two, three]: [Server; 3]) {
     assert!(matches!(stops, (Stop::Shutdown, Stop::Shutdown, Stop::Shutdown)), "{stops:?}");
 }
 
-/// Also writes `sharded.backup`, which has two ranges.
-pub(crate) async fn write(data: &Path) -> Result {
-    let logs = data.join("merge");
-    let servers = start(&logs, 10, |_, _| ()).await?;
-    for (key, value) in pairs() {
-        ShardedKv::from(servers[0].client()).put(key, value).await?;
-    }
-    stop(servers).await;
-
-    let servers = start(&logs, 20, |_, config| config.hot_spots.split_bytes = 3000).await?;
-    until_ranges(&servers[0], 2).await?;
-    servers[0].client().backup_to(data.join("sharded.backup")).await?;
-    stop(servers).await;
-
-    // Small pages make the merge slow.
-    let merge_slowly = |_, config: &mut Config| {
-        config.hot_spots.merge_bytes = 100_000;
-        config.hot_spots.sustain = Duration::from_secs(1);
-        config.hot_spots.cooldown = Duration::from_secs(1);
-        config.page_bytes = 16;
-    };
-    let servers = start(&logs, 30, merge_slowly).await?;
-    let log = data.join("merge-3");
-    tokio::task::spawn_blocking(move || while occurrences(&log, b"Import").unwrap_or(0) < 20 {}).await?;
-    stop(servers).await;
-    check_interrupted_merge(&data.join("merge-3"))
-}
-
 /// `directory` is the log of node 3, which takes no snapshots of its ranges.
 fn check_interrupted_merge(directory: &Path) -> Result {
     for command in ["Split", "Freeze", "Import"] {
@@ -87,7 +58,6 @@ pub(crate) async fn until_ranges(server: &Server, count: usize) -> Result {
 }
 
 /// Checks that the store has exactly the written keys, and that it accepts more writes.
-#[cfg(test)]
 pub(crate) async fn check_keys(server: &Server) -> Result {
     let kv = ShardedKv::from(server.client());
     assert_eq!(kv.scan(quorate_kv::Keys::all(), 99).await?.len(), pairs().count());
@@ -120,7 +90,6 @@ async fn a_released_cluster_finishes_its_split_and_keeps_every_key() -> Result {
 }
 
 /// The coordinator takes the frozen keys from its own replica.
-#[cfg(test)]
 async fn finish_split(coordinator: u64) -> Result {
     let delay_others = |id, config: &mut Config| {
         if id != coordinator {

@@ -1,18 +1,16 @@
 //! The backup of a sharded key-value store, and two logs with the commands of metadata version 1: that of a
 //! node on which the backup was restored, and that of the last node of three after a forced recovery.
 
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate::sharded::recovery;
-use quorate_kv::sharded::{Config, Server, ShardedKv};
+use quorate_kv::sharded::{Config, Server};
 use quorate_kv::{Handle, Log, Seed};
 use quorate_transport::MemoryNetwork;
 
+use crate::Result;
 use crate::sharded::{self, until_ranges};
-use crate::{Result, occurrences, pairs};
 
 async fn start_alone(log: &Path, mut config: Config) -> Result<Server> {
     config.hot_spots.merge_bytes = 0;
@@ -42,33 +40,6 @@ async fn restore(data: &Path, log: &Path) -> Result<Server> {
     server.client().restore_from(data.join("sharded.backup")).await?;
     server.ready().await?;
     Ok(server)
-}
-
-pub(crate) async fn write(data: &Path) -> Result {
-    let log = data.join("sharded-restored");
-    restore(data, &log).await?.shutdown().await;
-    assert!(occurrences(&log, b"Restore")? > 0);
-
-    let servers = sharded::start(&data.join("sharded-recovered"), 50, |_, _| ()).await?;
-    for (key, value) in pairs() {
-        ShardedKv::from(servers[2].client()).put(key, value).await?;
-    }
-    // The survivor may be behind the other replicas.
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    sharded::stop(servers).await;
-    fs::remove_dir_all(data.join("sharded-recovered-1"))?;
-    fs::remove_dir_all(data.join("sharded-recovered-2"))?;
-
-    let log = data.join("sharded-recovered-3");
-    recovery::force_recover(&survivor(), &Log::open(&log)?)?;
-    let server = start_alone(&log, survivor()).await?;
-    server.ready().await?;
-    until_ranges(&server, 1).await?;
-    server.shutdown().await;
-    for command in ["Recovery", "Assume"] {
-        assert!(occurrences(&log, command.as_bytes())? > 0, "{command}");
-    }
-    Ok(())
 }
 
 #[tokio::test(start_paused = true)]

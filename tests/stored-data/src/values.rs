@@ -6,23 +6,25 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_clocks::ManualSource;
+use quorate_clocks::source::ManualSource;
 use quorate_core::Time;
-use quorate_replication::{Config, Keyspace, KeyspaceId, Member, Redb, Start, Store, View};
-use quorate_transport::{Codec, MemoryNetwork, SelfDescribing};
+use quorate_replication::quorum::config::Start;
+use quorate_replication::quorum::view::Member;
+use quorate_replication::quorum::{Config, Keyspace, Store, View};
+use quorate_replication::storage::{KeyspaceId, Redb};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::codec::{Codec, SelfDescribing};
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
 
 /// The start of a value in version 1 of the self-describing encoding.
-#[cfg(test)]
 const PREFIX: &[u8] = b"\xffQSD\x01\xfe\xfd\xff";
 const PROFILES: KeyspaceId = KeyspaceId::new(1);
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Profile {
     /// Only the reader has this field, so a value in bincode would not decode.
-    #[cfg(test)]
     #[serde(default)]
     added: u64,
     numbers: (u8, u128, i64, f32, f64),
@@ -41,7 +43,6 @@ enum Role {
 
 pub(crate) fn profile() -> Profile {
     Profile {
-        #[cfg(test)]
         added: 0,
         numbers: (7, 1 << 100, -300, 1.5, -2.25),
         texts: ('é', "long".repeat(10), "bytes".into()),
@@ -63,20 +64,6 @@ async fn start(data: &Path, start: Start) -> Result<Store> {
     Ok(store)
 }
 
-pub(crate) async fn write(data: &Path) -> Result {
-    fs::write(data.join("profile.value"), SelfDescribing::new().encode(&profile())?)?;
-    let store = start(data, Start::Found).await?;
-    let joint = store.view().joint([Member::new(1.into())]);
-    store.change(joint.clone()).await?;
-    store.change(joint.complete()).await?;
-    store.viewed(3).await?;
-    let session = store.session();
-    store.last_writer(PROFILES)?.in_session(&session).typed().put("ada", &profile()).await?;
-    fs::write(data.join("session.token"), session.token().to_bytes())?;
-    store.shutdown().await;
-    Ok(())
-}
-
 #[tokio::test]
 async fn a_released_value_decodes_as_a_type_with_another_field() -> Result {
     crate::since("f24fc02", async |data| {
@@ -90,7 +77,7 @@ async fn a_released_value_decodes_as_a_type_with_another_field() -> Result {
 
 #[tokio::test]
 async fn a_released_session_reads_its_typed_value() -> Result {
-    use quorate_replication::{Session, Token};
+    use quorate_replication::quorum::session::{Session, Token};
 
     crate::since("f24fc02", async |data| {
         let bytes = fs::read(data.join("session.token"))?;
