@@ -78,18 +78,13 @@ def path_dependencies(packages: list[Package], tree: Path = ROOT, without: Colle
     return lines
 
 
-def is_second_version(dependency: Dependency) -> bool:
-    """Whether it is another version of a dependency, such as `async-nats-053`."""
-    return (dependency["rename"] or "").startswith(dependency["name"] + "-")
-
-
 def third_party_dependencies(packages: list[Package]) -> str:
     """Manifest lines for the registry dependencies of `packages`, with each feature that one of them enables."""
     features: dict[str, set[str]] = {}
     versions: dict[str, str] = {}
     defaults: set[str] = set()
     for dependency in (dependency for package in packages for dependency in package["dependencies"]):
-        if dependency["source"] and not is_second_version(dependency) and dependency["target"] in (None, "cfg(unix)"):
+        if dependency["source"] and dependency["target"] in (None, "cfg(unix)"):
             name = dependency["name"]
             versions.setdefault(name, dependency["req"])
             features.setdefault(name, set()).update(dependency["features"])

@@ -13,15 +13,14 @@ use std::path::{Path, PathBuf};
 
 use faulty::{Fault, Faulty, Object};
 use quorate_benches::{cpu_nanos, measure, medians, selected};
+use quorate_check::history::{Operation, Reply};
+use quorate_check::models::{AppendList, CasRegister, Counter, Kv, Lock, Queue, Set};
 use quorate_check::read::{ModelName, parse};
 use quorate_check::session::{VersionOrder, sessions};
 use quorate_check::txn::{
     Access, Finding, Isolation, Ordering, Status, Transaction, Workload, check, list_append,
 };
-use quorate_check::{
-    AppendList, Budget, Call, CasRegister, Counter, History, Kv, Lock, Model, Operation, Queue, Register,
-    Reply, Set, Value, Verdict, linearizable, minimal,
-};
+use quorate_check::{Budget, Call, History, Model, Register, Value, Verdict, linearizable, minimal};
 use quorate_core::Rng;
 use stores::Store;
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use quorate_benches::{Sink, measure, median};
 use quorate_net::Endpoint;
-use quorate_raft::{Bytes, Config, Log, Node, ProposeError};
+use quorate_raft::state_machine::Bytes;
+use quorate_raft::{Config, Log, Node, ProposeError};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};

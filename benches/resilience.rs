@@ -14,11 +14,14 @@ use std::time::Duration;
 use futures::FutureExt;
 use quorate_benches::{cpu_nanos, measure, medians, on_threads, selected, versus};
 use quorate_core::Time;
-use quorate_resilience::{
-    AdaptiveLimiter, Aimd, AimdConfig, Breaker, BreakerConfig, BudgetConfig, Bulkhead, BulkheadConfig, Clock,
-    KeyedLimiter, Pipeline, PipelineLayer, QuantaClock, Quota, RateLimiter, RetryBudget, RetryConfig,
-    RetryPolicy, Stages, SystemClock, TokioClock, Vegas, VegasConfig, Window,
-};
+use quorate_resilience::adaptive_concurrency::{AdaptiveLimiter, Aimd, AimdConfig, Vegas, VegasConfig};
+use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
+use quorate_resilience::circuit_breaker::{BreakerConfig, Window};
+use quorate_resilience::clock::{Clock, QuantaClock, SystemClock};
+use quorate_resilience::middleware::PipelineLayer;
+use quorate_resilience::rate_limit::{KeyedLimiter, Quota, RateLimiter};
+use quorate_resilience::retry::{BudgetConfig, RetryConfig};
+use quorate_resilience::{Breaker, Pipeline, RetryBudget, RetryPolicy, Stages, TokioClock};
 use tower::{Layer, Service, ServiceBuilder};
 
 const OPS: u64 = 100_000;

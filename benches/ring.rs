@@ -14,9 +14,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use quorate_benches::{Micros, alternate, cpu_nanos, measure, median, medians, selected, versus};
 use quorate_ring::compat::{NginxRing, Server};
+use quorate_ring::hashing::KeyHash;
 use quorate_ring::{
-    Anchor, Bounded, Jump, KeyHash, Location, Maglev, NodeId, Placement, Rendezvous, Replicas, Ring,
-    RingConfig, Slots,
+    Anchor, Bounded, Jump, Location, Maglev, NodeId, Placement, Rendezvous, Replicas, Ring, RingConfig, Slots,
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_benches::{measure, median, setting};
 use quorate_sharded::{Client, Config, Context, Handle, Log, Seed, Server, Shard};
-use quorate_transport::{Faults, Faulty, MemoryNetwork};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::faulty::{Faults, Faulty};
 use tokio::time::{Instant, sleep};
 
 #[derive(Default, serde::Serialize, serde::Deserialize)]

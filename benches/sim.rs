@@ -6,7 +6,8 @@ use std::time::Duration;
 use cpu_time::ProcessTime;
 use quorate_benches::{measure, medians};
 use quorate_core::Time;
-use quorate_sim::{Faults, Run, Seeds, Swarm, Trace, Violation};
+use quorate_sim::traces::Trace;
+use quorate_sim::{Faults, Run, Seeds, Swarm, Violation};
 use quorate_tests::invariants;
 use quorate_tests::raft::{Options, cluster};
 

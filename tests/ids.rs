@@ -16,9 +16,9 @@ fn check<Id: Display + FromStr + Serialize + DeserializeOwned + Debug + PartialE
 #[test]
 fn ids_parse_pad_and_serialize() {
     check(quorate::partition::PartitionId::new(26));
-    check(quorate::raft::EntryId::new(2, 6));
-    check(quorate::raft::SessionId::from(26));
-    check(quorate::replication::KeyspaceId::new(26));
+    check(quorate::raft::storage::EntryId::new(2, 6));
+    check(quorate::raft::session::SessionId::from(26));
+    check(quorate::replication::storage::KeyspaceId::new(26));
     check(quorate::transport::ProtocolId::new(26));
     check(quorate::wal::StreamId::new(26));
 }

@@ -6,8 +6,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_raft::{Config, RoleKind};
-use quorate_sim::{Faults, Partition, PartitionKind, Run, Swarm, Trace};
+use quorate_raft::Config;
+use quorate_raft::status::RoleKind;
+use quorate_sim::links::{Partition, PartitionKind};
+use quorate_sim::traces::Trace;
+use quorate_sim::{Faults, Run, Swarm};
 use quorate_tests::invariants;
 use quorate_tests::raft::{Cluster, Options, Task, cluster};
 

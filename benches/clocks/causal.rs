@@ -2,7 +2,8 @@ use std::hint::black_box;
 
 use crdts::{CmRDT, VClock};
 use quorate_benches::cpu_nanos;
-use quorate_clocks::{CausalBuffer, CausalConfig, CausalMessage};
+use quorate_clocks::CausalBuffer;
+use quorate_clocks::delivery::{CausalConfig, CausalMessage};
 use quorate_core::StoreId;
 
 use super::vectors::{Both, raise};

@@ -1,7 +1,8 @@
 use std::hint::black_box;
 
 use quorate_benches::{cpu_nanos, measure, medians, on_threads};
-use quorate_clocks::{CachedSource, HybridClock, HybridConfig, TimeSource, WallSource};
+use quorate_clocks::source::{CachedSource, TimeSource};
+use quorate_clocks::{HybridClock, HybridConfig, WallSource};
 
 use super::compare;
 

@@ -14,9 +14,9 @@ use std::time::Duration;
 use phi_accrual_failure_detector::{Builder, Clock, Detector as _, FailureDetector, UnsyncState};
 use quorate_benches::{alternate, cpu_nanos, measure, median, medians, setting, versus};
 use quorate_core::{BootId, Core, NodeId, Time};
-use quorate_failure_detector::{
-    Aim, Beat, Config, Detector, Heartbeat, Input, Method, Phi, PhiConfig, Watcher,
-};
+use quorate_failure_detector::algorithm::{Beat, Detector, Method, Phi, PhiConfig};
+use quorate_failure_detector::protocol::{Heartbeat, Input};
+use quorate_failure_detector::{Aim, Config, Watcher};
 
 /// A clock that stands where it was put, in milliseconds.
 #[derive(Clone, Default)]

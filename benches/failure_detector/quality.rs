@@ -9,7 +9,7 @@
 use std::ops::Range;
 
 use quorate_benches::{geometric_mean, measure, median, versus};
-use quorate_failure_detector::Method;
+use quorate_failure_detector::algorithm::Method;
 use quorate_failure_detector::trace::{Kind, Trace, calibrate};
 
 /// What a detector was worth on a trace.

@@ -29,7 +29,8 @@ use std::sync::Barrier;
 use std::time::Instant;
 
 use cpu_time::{ProcessTime, ThreadTime};
-use quorate_raft::{Bytes, RestoreError, StateMachine};
+use quorate_raft::StateMachine;
+use quorate_raft::state_machine::{Bytes, RestoreError};
 use tokio::runtime::{Builder, Runtime};
 
 /// Our figure and a peer's, measured in the same run.

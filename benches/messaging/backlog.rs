@@ -6,7 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use quorate_benches::{measure, setting};
-use quorate_messaging::{Embedded, GroupConfig, Message, Order, Queue, Raw, TopicConfig};
+use quorate_messaging::settings::{GroupConfig, Order, TopicConfig};
+use quorate_messaging::{Embedded, Message, Queue, Raw};
 use tokio::time::Instant;
 
 use crate::{BODY, Result};

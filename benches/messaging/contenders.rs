@@ -29,7 +29,7 @@ pub(crate) struct Ours {
 
 impl Ours {
     pub(crate) async fn open(broker: Arc<dyn Broker>) -> Result<Self> {
-        let queue = Queue::open(broker, "bench").await?;
+        let queue = Queue::attach(broker, "bench").await?;
         Ok(Self { consumer: Arc::new(Mutex::new(queue.consumer().prefetch(BATCH))), queue })
     }
 }

@@ -74,7 +74,7 @@ fn adapter(load: &Load, name: &str, directory: &Path) -> Result<()> {
     let unconfirmed = load.runtime.block_on(BareNats::open(&server.address, Acks::Unconfirmed))?;
     let [ours, bare, unconfirmed] =
         medians(7, [&mut || load.rate(&ours), &mut || load.rate(&bare), &mut || load.rate(&unconfirmed)]);
-    versus(name, ours, bare, "async-nats-0.46");
+    versus(name, ours, bare, "async-nats-0.53");
     measure(&format!("{name}/async-nats-unconfirmed-acks"), unconfirmed, "msg/s");
     Ok(())
 }

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use cpu_time::ProcessTime;
 use quorate_benches::{Sink, measure, median, resident_kib, runtime, selected, setting};
-use quorate_raft::{Config, Draws, Log, Node, TransportGroups};
+use quorate_raft::config::Draws;
+use quorate_raft::links::TransportGroups;
+use quorate_raft::{Config, Log, Node};
 use quorate_transport::MemoryNetwork;
 use tokio::time::sleep;
 

@@ -30,7 +30,7 @@ fn main() -> Result {
     let pool = || PgPoolOptions::new().max_connections(PRODUCERS as u32 + 8).connect_lazy(&server.url());
     let (pool, peer_pool) = (PgPool::connect_lazy(&server.url())?, pool()?);
     let postgres = runtime.block_on(Postgres::open(&pool))?;
-    let open = |name| runtime.block_on(Queue::<String>::open(postgres.broker(), name));
+    let open = |name| runtime.block_on(Queue::<String>::attach(postgres.broker(), name));
     runtime.block_on(PostgresStorage::setup(&peer_pool))?;
     let rate = |turn: &dyn Fn() -> Result| 1e6 / Micros::per_operation(MESSAGES, || turn().unwrap()).wall;
     let our_rate = |queue: &Queue<String>| rate(&|| runtime.block_on(ours(queue)));

@@ -17,7 +17,9 @@ use futures::{StreamExt, TryStreamExt, stream};
 use quorate_benches::process;
 use quorate_benches::{measure, runtime, selected, setting};
 use quorate_net::Endpoint;
-use quorate_raft::{Change, Config, Log, Node, OnDisk};
+use quorate_raft::members::Change;
+use quorate_raft::state_machine::OnDisk;
+use quorate_raft::{Config, Log, Node};
 use tempfile::TempDir;
 use tokio::time::{Instant, timeout};
 

@@ -14,9 +14,12 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use quorate_benches::{measure, median, setting};
 use quorate_core::{ClusterId, NodeId};
-use quorate_replication::{
-    Config, Key, Keyspace, KeyspaceId, Level, Member, Redb, Start, Store, Strategy, View, ZonedRendezvous,
-};
+use quorate_replication::quorum::Store;
+use quorate_replication::quorum::config::{Config, Start};
+use quorate_replication::quorum::keyspace::Keyspace;
+use quorate_replication::quorum::level::Level;
+use quorate_replication::quorum::view::{Member, Strategy, View, ZonedRendezvous};
+use quorate_replication::storage::{Key, KeyspaceId, Redb};
 use quorate_test_support::transport::{Forward, Wrapper};
 use quorate_transport::{MemoryNetwork, Transport};
 use tokio::runtime::Runtime;

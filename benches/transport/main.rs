@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_benches::{Micros, medians, runtime, selected, versus};
-use quorate_net::TlsProvider;
+use quorate_net::tls::TlsProvider;
 
 /// Many short ones: a shared machine changes its pace within seconds.
 const TURNS: usize = 15;

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_core::{ClusterId, NodeId};
-use quorate_net::{ClusterNames, Endpoint, NodeNames, Tcp, Tls, TlsConfig, TlsMaterial, TlsProvider};
+use quorate_net::tls::{ClusterNames, NodeNames, Tls, TlsConfig, TlsMaterial, TlsProvider};
+use quorate_net::{Endpoint, Tcp};
 use quorate_transport::{Body, Handler, Incoming, Message, NodeIdentity, ProtocolId, Status, Transport};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};

@@ -1,4 +1,4 @@
-//! Converts the guide's Markdown pages to rustdoc modules when the `guide` feature is on.
+//! Converts the guide's Markdown pages to rustdoc modules when the `full` feature is on.
 //!
 //! Rustdoc neither copies images nor resolves links to files, so this script embeds the former and rewrites
 //! the latter. `guide` and `pictures/*` are symlinks into the repository, which `cargo package` replaces with
@@ -13,7 +13,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
-    if env::var_os("CARGO_FEATURE_GUIDE").is_none() {
+    if env::var_os("CARGO_FEATURE_FULL").is_none() {
         return Ok(());
     }
     let guide = resolve(Path::new("guide"));

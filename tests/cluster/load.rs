@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_core::Rng;
-use quorate_sim::Recorder;
 use quorate_sim::check::{Budget, Call, Register, Value, Verdict, linearizable};
+use quorate_sim::clients::Recorder;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, Cmd, RedisResult};
 use tokio::sync::watch;

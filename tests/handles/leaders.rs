@@ -56,7 +56,7 @@ async fn a_partitioned_leader_and_follower_are_unhealthy_until_it_heals() {
     let nodes = [replica(&network, 1, &[1, 2]).await, replica(&network, 2, &[1, 2]).await];
     for is_connected in [true, false, true] {
         if is_connected {
-            network.mend(one, two);
+            network.heal(one, two);
         } else {
             network.cut(one, two);
         }

@@ -17,7 +17,7 @@ async fn broker() {
     let disk = SimulatedDisk::new(1);
     let config = quorate_wal::Config::with_segment_bytes(16 << 10);
     let broker = Embedded::with_disk(disk.clone(), config).await.unwrap();
-    let queue = Queue::open(Arc::new(broker.clone()), "jobs").await.unwrap();
+    let queue = Queue::attach(Arc::new(broker.clone()), "jobs").await.unwrap();
     let fill_the_disk_for_a_while = async || {
         disk.set_capacity(Some(100 << 10));
         while queue.send("x".repeat(1000)).await.is_ok() {}
@@ -29,7 +29,7 @@ async fn broker() {
 #[tokio::test(start_paused = true)]
 async fn worker() {
     with_metrics("messaging", async {
-        let queue = Queue::open(Arc::new(Embedded::memory()), "jobs").await.unwrap();
+        let queue = Queue::attach(Arc::new(Embedded::memory()), "jobs").await.unwrap();
         let worker = queue.worker().start(|_| async { Ok(()) }).unwrap();
         check_lag(&worker, async || _ = queue.send(1).await.unwrap()).await;
         // Its status changes only in an outage, which the crate's own tests cause.
@@ -43,7 +43,7 @@ async fn a_failed_write_stops_the_broker() {
     let disk = SimulatedDisk::new(1);
     let config = quorate_wal::Config::with_segment_bytes(16 << 10);
     let broker = Embedded::with_disk(disk.clone(), config).await.unwrap();
-    let queue = Queue::open(Arc::new(broker.clone()), "jobs").await.unwrap();
+    let queue = Queue::attach(Arc::new(broker.clone()), "jobs").await.unwrap();
     let fail_a_write = async || {
         disk.fail_next_sync();
         queue.send(1).await.unwrap_err();
@@ -54,7 +54,7 @@ async fn a_failed_write_stops_the_broker() {
 #[tokio::test(start_paused = true)]
 async fn a_closed_broker_stops_its_worker() {
     let broker = Embedded::memory();
-    let queue = Queue::<u32>::open(Arc::new(broker.clone()), "jobs").await.unwrap();
+    let queue = Queue::<u32>::attach(Arc::new(broker.clone()), "jobs").await.unwrap();
     let worker = queue.worker().start(|_| async { Ok(()) }).unwrap();
     assert!(matches!(check_stop(&worker, async || broker.close().await.unwrap()).await, Stop::Failed(_)));
 }

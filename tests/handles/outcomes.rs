@@ -6,7 +6,8 @@ use quorate_partition::Redirect;
 use quorate_quorum::protocol::Failure;
 use quorate_replication::storage::reconcile::ReconcileError;
 use quorate_resilience::error::NotSent;
-use quorate_transport::{CallError, Reason};
+use quorate_transport::CallError;
+use quorate_transport::error::Reason;
 
 #[test]
 fn only_a_request_without_effect_is_not_done() {

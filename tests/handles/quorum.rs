@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_quorum::config::Start;
 use quorate_quorum::view::{Member, View};
-use quorate_quorum::{ClusterId, Config, Handle, Keyspace, KeyspaceId, MemoryStorage, NodeId, Start, Store};
+use quorate_quorum::{ClusterId, Config, Handle, Keyspace, KeyspaceId, MemoryStorage, NodeId, Store};
 use quorate_transport::MemoryNetwork;
 use serde_json::json;
 use tokio::time::sleep;
@@ -15,7 +16,7 @@ use super::recorder::{check_gauges_cleared, with_metrics};
 async fn start(network: &MemoryNetwork, node: u64, view: View, start: Start) -> Store {
     let config =
         Config { start, ..Config::new(node.into(), view) }.keyspace(KeyspaceId::new(1), Keyspace::CAUSAL);
-    Store::start(Arc::new(network.join(node.into())), MemoryStorage::drawn().unwrap(), config).await.unwrap()
+    Store::start(Arc::new(network.join(node.into())), MemoryStorage::random().unwrap(), config).await.unwrap()
 }
 
 fn view(nodes: u64) -> View {

@@ -8,8 +8,13 @@ use quorate_core::{Checkable, HasOutcome, Outcome};
 use quorate_driver::handle::Stop;
 use quorate_raft::client::{ClientConfig, Server, ServerConfig};
 use quorate_raft::coordination::{Coordinator, LockError, LockTable};
-use quorate_raft::{AdminError, ApplyContext, Change, Config, Handle, Memory, Node, ProposeError, ReadError};
-use quorate_raft::{SerdeStateMachine, StateMachine, StopReason};
+use quorate_raft::error::AdminError;
+use quorate_raft::members::Change;
+use quorate_raft::status::StopReason;
+use quorate_raft::storage::Memory;
+use quorate_raft::{
+    ApplyContext, Config, Handle, Node, ProposeError, ReadError, SerdeStateMachine, StateMachine,
+};
 use quorate_transport::MemoryNetwork;
 use serde_json::{Value, json};
 use tokio::sync::broadcast::error::RecvError;

@@ -6,8 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use quorate_driver::Handle;
+use quorate_quorum::Store;
+use quorate_quorum::config::Start;
 use quorate_quorum::view::{Member, View};
-use quorate_quorum::{Start, Store};
 use quorate_replication::multi_leader::{self, Site};
 use quorate_replication::single_leader::{self, Replica};
 use quorate_replication::storage::{

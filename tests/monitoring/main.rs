@@ -22,13 +22,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     )?;
     cluster.ready().await?;
 
-    // An application's own series, with the version that `cargo add metrics` gives.
-    quorate::telemetry::forward_from_metrics_0_25()?;
-    metrics_025::describe_counter!("app_writes_total", "Writes of the test's load.");
+    // An application's own series.
+    quorate::metrics::describe_counter!("app_writes_total", "Writes of the test's load.");
     tokio::spawn(async move {
         loop {
             if limiter.check("tenant").await.is_ok() && kv.put("key", "value").await.is_ok() {
-                metrics_025::counter!("app_writes_total").increment(1);
+                quorate::metrics::counter!("app_writes_total").increment(1);
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

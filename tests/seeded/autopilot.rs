@@ -1,7 +1,8 @@
 use quorate_driver::simulation::{self, DiskStall};
+use quorate_raft::Handle;
+use quorate_raft::error::Outcome;
 use quorate_raft::handle::Replicated;
 use quorate_raft::seed::{Action, Doubt, Reason};
-use quorate_raft::{Handle, Outcome};
 use tokio::time::{sleep, timeout};
 
 use super::cluster::SeededGroup;
@@ -199,6 +200,6 @@ async fn a_refused_leave_has_no_later_effect() {
     cluster.start([3, 4]).await;
     cluster.network.isolate(2.into());
     cluster.expect(120, &[1, 3, 4], &[]).await;
-    cluster.network.mend_all();
+    cluster.network.heal_all();
     cluster.expect(30, &[1, 3, 4], &[2]).await;
 }

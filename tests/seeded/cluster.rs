@@ -8,7 +8,9 @@ use quorate_raft::config::Draws;
 use quorate_raft::links::TransportGroups;
 use quorate_raft::members::MemberRole;
 use quorate_raft::seed::{Action, Autopilot, Decision, Doubt, Reason};
-use quorate_raft::{Config, Event, Memory, Node, Seed};
+use quorate_raft::status::Event;
+use quorate_raft::storage::Memory;
+use quorate_raft::{Config, Node, Seed};
 use quorate_transport::MemoryNetwork;
 
 use super::{List, SECOND, SEED, network, until};

@@ -1,8 +1,11 @@
 use std::time::Duration;
 
 use quorate_raft::error::Misconfiguration;
+use quorate_raft::members::Change;
 use quorate_raft::seed::Doubt;
-use quorate_raft::{Change, Event, Handle, Memory, Seed};
+use quorate_raft::status::Event;
+use quorate_raft::storage::Memory;
+use quorate_raft::{Handle, Seed};
 use tokio::time::sleep;
 
 use super::cluster::SeededGroup;
@@ -64,7 +67,7 @@ async fn two_sides_that_are_each_large_enough_wait_and_then_form_one_cluster() {
     assert_eq!(cluster.leader(), None);
     assert!(matches!(cluster.doubt(1), Some(Doubt::Unreachable { address, .. }) if address == "memory:4"));
     assert!(cluster.nodes[&4].health().unwrap_err().to_string().contains("memory:1 has not answered"));
-    cluster.network.mend_all();
+    cluster.network.heal_all();
     until(30, async || cluster.roles().await.is_some_and(|roles| roles.map(|nodes| nodes.len()) == [3, 3]))
         .await;
 }

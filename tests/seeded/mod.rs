@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use quorate_raft::client::Queryable;
 use quorate_raft::{ApplyContext, SerdeStateMachine};
-use quorate_transport::{MemoryConfig, MemoryNetwork};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::memory::MemoryConfig;
 use tokio::time::{Instant, sleep};
 
 const SEED: &str = "memory:db";

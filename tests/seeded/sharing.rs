@@ -7,8 +7,11 @@ use quorate_discovery::registry::{Client, Server};
 use quorate_discovery::{Discovery, Instance};
 use quorate_membership::Membership;
 use quorate_net::{Endpoint, EndpointConfig, Tcp};
-use quorate_quorum::{Keyspace, KeyspaceId, Member, MemoryStorage, Start, Store, View};
-use quorate_raft::{Config, Handle, Memory, Node};
+use quorate_quorum::config::Start;
+use quorate_quorum::view::Member;
+use quorate_quorum::{Keyspace, KeyspaceId, MemoryStorage, Store, View};
+use quorate_raft::storage::Memory;
+use quorate_raft::{Config, Handle, Node};
 use quorate_test_support::port::Port;
 use quorate_test_support::transport::{Forward, Wrapper};
 use quorate_transport::Transport;
@@ -35,7 +38,7 @@ async fn raft_and_a_store_heal_after_gossip_has_forgotten_their_peers() {
             let mut config = quorate_quorum::Config::new(id.into(), View::new(3, (1..=3).map(Member::from)));
             config.start = Start::Found;
             let config = config.keyspace(KEYSPACE, Keyspace::LAST_WRITER);
-            let store = Store::start(transport, MemoryStorage::drawn().unwrap(), config);
+            let store = Store::start(transport, MemoryStorage::random().unwrap(), config);
             nodes.push((gossip, raft.await.unwrap(), store.await.unwrap()));
         }
         let (_, raft, store) = nodes[1].clone();
@@ -48,7 +51,7 @@ async fn raft_and_a_store_heal_after_gossip_has_forgotten_their_peers() {
         network.crash(1.into());
         network.cut(2.into(), 3.into());
         sleep(180 * SECOND).await;
-        network.mend_all();
+        network.heal_all();
         until(10, work).await;
     }
 }

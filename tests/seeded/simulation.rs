@@ -161,7 +161,7 @@ impl World {
         let id = self.hosts[at].id;
         let what = match kind {
             0..=2 => (self.partition(), "partition").1,
-            3 => (self.network.mend_all(), "mend").1,
+            3 => (self.network.heal_all(), "mend").1,
             4 => (self.hosts[at].crash(&self.network).await, "crash").1,
             5 => (self.restart(at).await, "restart").1,
             6 => {
@@ -215,7 +215,7 @@ impl World {
     }
 
     async fn repair(&mut self) {
-        self.network.mend_all();
+        self.network.heal_all();
         for host in self.hosts.iter_mut().filter(|host| host.process.is_none()) {
             host.start(&self.network).await;
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_failure_detector::{BootId, Config, Error, Monitor, Time};
 
 fn main() -> Result<(), Error> {
-    let config = Config::for_mistakes_per_hour(1.0).every(Duration::from_millis(100));
+    let config = Config::for_false_positives_per_hour(1.0).every(Duration::from_millis(100));
     let mut peer = Monitor::new(&config, Time::ZERO)?;
     for sequence in 1..=600 {
         peer.heartbeat(Time::from_millis(sequence * 100), BootId::new(1), sequence);

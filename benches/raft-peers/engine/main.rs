@@ -15,10 +15,13 @@ use std::fs;
 use std::process::Command;
 
 use quorate_benches::{role, selected, this_program, versus};
-use quorate_raft::engine::{Engine, EngineInput, EngineOutput};
-use quorate_raft::{
-    BootId, Bytes, Config, Core, Entry, Input, Memory, NodeId, Output, ProposalId, RoleKind, Storage, Time,
+use quorate_raft::engine::{
+    BootId, Core, Engine, EngineInput, EngineOutput, Input, Output, ProposalId, Time,
 };
+use quorate_raft::state_machine::Bytes;
+use quorate_raft::status::RoleKind;
+use quorate_raft::storage::{Entry, Memory, Storage};
+use quorate_raft::{Config, NodeId};
 
 use crate::raft_rs_peer::{Nodes, Proposing};
 

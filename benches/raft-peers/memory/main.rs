@@ -27,7 +27,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_benches::{Micros, alternate, median, peak_mib, role, selected, setting, this_program, versus};
-use quorate_raft::{Config, Draws, Memory, MemoryHub, Node, RoleKind};
+use quorate_raft::config::Draws;
+use quorate_raft::links::MemoryHub;
+use quorate_raft::status::RoleKind;
+use quorate_raft::storage::Memory;
+use quorate_raft::{Config, Node};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -3,9 +3,9 @@
 use std::fmt::{self, Debug, Display};
 
 use quorate_benches::Sink;
-use quorate_raft::state_machine::Typed;
-use quorate_raft::{ApplyContext, Bytes, SerdeStateMachine, StateMachine};
-use quorate_transport::{Bincode, Codec};
+use quorate_raft::state_machine::{Bytes, Typed};
+use quorate_raft::{ApplyContext, SerdeStateMachine, StateMachine};
+use quorate_transport::codec::{Bincode, Codec};
 use serde::{Deserialize, Serialize};
 
 /// A kind of command. openraft's type config needs the supertraits.

@@ -65,8 +65,9 @@ fn endpoint(
 ) -> Result<Endpoint, Failure> {
     use std::env::{self, VarError};
 
+    use quorate_net::Tcp;
+    use quorate_net::resolve::{Names, SystemResolver};
     use quorate_net::tls::{ClusterNames, Secret, Tls, TlsConfig, TlsMaterial};
-    use quorate_net::{Names, SystemResolver, Tcp};
 
     if let (Some(certificate), Some(key), Some(roots), id) = (&tls.certificate, &tls.key, &tls.roots, tls.id)
     {

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use futures_util::future::join_all;
-use quorate_raft::{NodeId, Outcome};
+use quorate_raft::NodeId;
+use quorate_raft::error::Outcome;
 use quorate_sharded::partition::PartitionId;
 use quorate_sharded::{
     Client, ClientConfig, Context, Error, NodeState, NodeStatus, RangeStatus, Shard, Status,

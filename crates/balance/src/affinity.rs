@@ -6,8 +6,9 @@
 use std::sync::Arc;
 
 use quorate_core::internal::splitmix;
-use quorate_resilience::NodeId;
-use quorate_ring::{Change, KeyHash, Node, Ring, RingConfig};
+use quorate_resilience::health::NodeId;
+use quorate_ring::hashing::KeyHash;
+use quorate_ring::{Change, Node, Ring, RingConfig};
 
 use crate::routes::{Eligible, Member, Tier};
 

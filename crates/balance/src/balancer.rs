@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use arc_swap::ArcSwap;
 use futures_core::Stream;
 use quorate_driver::handle::{Events, Handle, Publisher, Stop, Unhealthy, Watch};
-use quorate_resilience::{Clock, Health, HealthConfig, TokioClock};
+use quorate_resilience::TokioClock;
+use quorate_resilience::clock::Clock;
+use quorate_resilience::health::{Health, HealthConfig};
 
 pub(crate) use self::shared::Shared;
 use crate::handle::{BalancerEvent, BalancerStatus};

@@ -1,7 +1,8 @@
 use std::time::Duration;
 
 use quorate_driver::InvalidConfig;
-use quorate_resilience::{CheckConfig, HealthConfig, OutlierConfig, Rate};
+use quorate_resilience::Rate;
+use quorate_resilience::health::{CheckConfig, HealthConfig, OutlierConfig};
 
 use crate::Error;
 

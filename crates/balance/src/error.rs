@@ -1,7 +1,8 @@
 use std::fmt;
 
 use quorate_driver::{HasOutcome, InvalidConfig};
-use quorate_resilience::{ConfigError, NotSent, Outcome};
+use quorate_resilience::Outcome;
+use quorate_resilience::error::{ConfigError, NotSent};
 
 /// A balancer could not be created or changed. Nothing took effect.
 #[derive(Debug, thiserror::Error)]

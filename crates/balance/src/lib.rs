@@ -39,10 +39,11 @@ pub use config::{Config, Policy};
 pub use error::{Error, NoBackend};
 pub use pick::{Drain, Pick};
 pub use quorate_driver::Handle;
+pub use quorate_resilience::Rate;
+pub use quorate_resilience::health::{CheckConfig, OutlierConfig};
 #[cfg(feature = "http")]
 pub use quorate_resilience::http_middleware::GuardedBody;
-pub use quorate_resilience::{CheckConfig, OutlierConfig, Rate};
-pub use quorate_ring::KeyHash;
+pub use quorate_ring::hashing::KeyHash;
 #[cfg(feature = "tower")]
 pub use service::{Balance, ResponseFuture};
 #[cfg(feature = "http")]

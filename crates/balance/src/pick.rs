@@ -5,7 +5,9 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-use quorate_resilience::{Clock, NodeId, Time, TokioClock};
+use quorate_resilience::clock::Clock;
+use quorate_resilience::health::NodeId;
+use quorate_resilience::{Time, TokioClock};
 use tokio::sync::Notify;
 
 use crate::balancer::Shared;

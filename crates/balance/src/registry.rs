@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use quorate_driver::handle::Publisher;
+use quorate_resilience::health::{Health, Liveness, NodeId, OutlierConfig};
 use quorate_resilience::route::{self, Target};
-use quorate_resilience::{Health, Liveness, NodeId, OutlierConfig, Rate, Time};
-use quorate_ring::KeyHash;
+use quorate_resilience::{Rate, Time};
+use quorate_ring::hashing::KeyHash;
 
 use crate::affinity::Affinity;
 use crate::handle::{BalancerEvent, BalancerStatus};

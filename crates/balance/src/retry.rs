@@ -39,12 +39,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
+use quorate_resilience::clock::Clock;
 pub use quorate_resilience::http_middleware::Classifier;
 use quorate_resilience::http_middleware::{ByStatus, internal};
-use quorate_resilience::route::{HedgeTokens, Repeat, Target};
-use quorate_resilience::{Attempts, Clock, RetryBudget, RetryConfig, RetryPolicy, Rng, Time, TokioClock};
+use quorate_resilience::retry::{Attempts, RetryConfig, Rng};
 #[doc(no_inline)]
-pub use quorate_resilience::{BudgetConfig, Failure, NoRetry, Outcome, Verdict};
+pub use quorate_resilience::retry::{BudgetConfig, NoRetry};
+use quorate_resilience::route::{HedgeTokens, Repeat, Target};
+pub use quorate_resilience::{Failure, Outcome, Verdict};
+use quorate_resilience::{RetryBudget, RetryPolicy, Time, TokioClock};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::blame::Trouble;

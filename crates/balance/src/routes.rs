@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use quorate_core::internal::splitmix;
-use quorate_resilience::{NodeId, Time};
+use quorate_resilience::Time;
+use quorate_resilience::health::NodeId;
 
 use crate::affinity::Affinity;
 use crate::pick::Slot;

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker, ready};
 use arc_swap::{ArcSwap, Cache};
 use pin_project_lite::pin_project;
 use quorate_resilience::route::Attempt;
-use quorate_ring::KeyHash;
+use quorate_ring::hashing::KeyHash;
 use tower_service::Service;
 
 #[cfg(feature = "http")]

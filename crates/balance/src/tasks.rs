@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use futures_core::Stream;
 use quorate_driver::handle::Task;
-use quorate_resilience::{Clock, HealthQuestion};
+use quorate_resilience::clock::Clock;
+use quorate_resilience::health::HealthQuestion;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;

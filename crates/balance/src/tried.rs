@@ -1,5 +1,5 @@
-use quorate_resilience::NodeId;
-use quorate_ring::KeyHash;
+use quorate_resilience::health::NodeId;
+use quorate_ring::hashing::KeyHash;
 
 /// The backends that one request has tried; see [`Balancer::pick_untried`](crate::Balancer::pick_untried).
 ///

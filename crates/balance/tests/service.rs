@@ -68,7 +68,7 @@ fn service<R>(policy: Policy, modes: &[Mode]) -> Balance<Mock, R> {
 async fn errors_keep_their_type() {
     let error = service(Policy::RoundRobin, &[]).oneshot(()).await.unwrap_err();
     assert_eq!(error.downcast_ref(), Some(&NoBackend::Empty));
-    assert!(error.source().unwrap().is::<quorate_resilience::NotSent>());
+    assert!(error.source().unwrap().is::<quorate_resilience::error::NotSent>());
     for (mode, kind) in
         [(Mode::Failing, io::ErrorKind::ConnectionReset), (Mode::Broken, io::ErrorKind::BrokenPipe)]
     {

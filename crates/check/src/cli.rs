@@ -11,9 +11,10 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
 use std::{env, fs, io, thread};
 
+use crate::models::{AppendList, Counter, Kv, Lock, Queue, Set};
 use crate::read::{self, ModelName, ReadError, ReadErrorKind, Recording};
 use crate::txn::{Finding, Workload};
-use crate::{AppendList, Counter, Kv, Lock, Queue, Register, Set, Value};
+use crate::{Register, Value};
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use options::{Options, Target};

@@ -13,7 +13,7 @@ pub use crate::words::Answer;
 /// [`failed`](Self::failed) after its response. After a timeout, call neither. The outcome stays *unknown*,
 /// because the request may still take effect.
 ///
-/// A history grows without limit. `quorate_sim::Recorder` is a bounded, shareable wrapper.
+/// A history grows without limit. `quorate_sim::clients::Recorder` is a bounded, shareable wrapper.
 ///
 /// ```
 /// use quorate_check::{Budget, Call, History, Register, Value, linearizable};

@@ -40,12 +40,3 @@ pub use {
     model::Model,
     models::{Call, Register},
 };
-
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {
-    history::{Answer, Counts, Operation, OperationId, Reply},
-    linearizability::{Exhausted, Minimal, Start, Violation, Witness},
-    model::{Access, Decision, Effect, Role, Roles, Span, Turn},
-    models::{AppendList, CasRegister, Counter, Kv, Lock, Queue, Set},
-};

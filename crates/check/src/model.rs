@@ -108,7 +108,6 @@ pub trait Model {
 
     /// [`decide`](Self::decide) in near-linear time, for minimization. It may miss an order that `decide`
     /// finds.
-    #[doc(hidden)]
     fn decide_quickly(&self, operations: &[Span<'_, Self::Input, Self::Output>]) -> Decision {
         self.decide(operations)
     }
@@ -119,7 +118,6 @@ pub trait Model {
     /// It drops the items and reads whose operations `keeps` rejects, and removes these items from the other
     /// responses. The projection of a valid history must be valid. The operations are in invocation order;
     /// their times can tie.
-    #[doc(hidden)]
     fn project(
         &self,
         _operations: &[Span<'_, Self::Input, Self::Output>],
@@ -165,7 +163,7 @@ pub trait Model {
 }
 
 /// The indices of the operations that are left, in ascending order, with their projected responses.
-pub(crate) type Projection<O> = Vec<(usize, Option<O>)>;
+pub type Projection<O> = Vec<(usize, Option<O>)>;
 
 /// The result of [`Model::decide`].
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -2,8 +2,9 @@
 //! produces.
 
 use quorate_check::causal::{Causality, causal};
+use quorate_check::history::{Operation, Reply};
 use quorate_check::session::{Guarantee, VersionOrder, sessions};
-use quorate_check::{Call, History, Operation, Reply, Value};
+use quorate_check::{Call, History, Value};
 use quorate_core::Rng;
 
 use super::causality::is_causal;

@@ -1,10 +1,9 @@
 //! Histories of 2,000 operations by up to 50 processes on one object, as a one-minute test records, get a
 //! verdict.
 
-use quorate_check::{
-    AppendList, Budget, Call, Counter, History, Kv, Model, Operation, Queue, Reply, Set, Value, Verdict,
-    linearizable,
-};
+use quorate_check::history::{Operation, Reply};
+use quorate_check::models::{AppendList, Counter, Kv, Queue, Set};
+use quorate_check::{Budget, Call, History, Model, Value, Verdict, linearizable};
 use quorate_core::Rng;
 
 use super::specs::Spec;

@@ -1,8 +1,9 @@
 //! Compares the causal consistency and session guarantee checkers with their definitions.
 
 use quorate_check::causal::{BadPatternKind, Causality, causal};
+use quorate_check::history::{Operation, Reply};
 use quorate_check::session::{Guarantee, SessionError, VersionOrder, sessions};
-use quorate_check::{Call, History, Operation, Reply, Value};
+use quorate_check::{Call, History, Value};
 use quorate_core::Rng;
 
 use super::weaker::{history, r, w};

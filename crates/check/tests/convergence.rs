@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use quorate_check::convergence::{Additions, Divergence, additions, converged};
-use quorate_check::{Call, History, Reply, Value};
+use quorate_check::history::Reply;
+use quorate_check::{Call, History, Value};
 use quorate_core::Rng;
 
 use super::oracle::any_order;

@@ -1,9 +1,9 @@
 //! The counterexamples that are reported for long invalid histories.
 
-use quorate_check::{
-    AppendList, Budget, Call, Counter, History, Kv, Minimal, Model, Operation, Queue, Register, Reply, Value,
-    Verdict, linearizable, minimal,
-};
+use quorate_check::history::{Operation, Reply};
+use quorate_check::linearizability::Minimal;
+use quorate_check::models::{AppendList, Counter, Kv, Queue};
+use quorate_check::{Budget, Call, History, Model, Register, Value, Verdict, linearizable, minimal};
 
 /// Builds a history whose operations are sequential, or each overlap the next if `width` is large enough.
 struct HistoryBuilder {

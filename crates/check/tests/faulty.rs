@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use quorate_check::{Call, History, Operation, Reply, Value};
+use quorate_check::history::{Operation, Reply};
+use quorate_check::{Call, History, Value};
 use quorate_core::Rng;
 
 /// The object and the calls that its clients make.

@@ -5,10 +5,9 @@ use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use quorate_check::models::{AppendList, CasRegister, Counter, Kv, Lock, Queue, Set};
 use quorate_check::read::{ModelName, parse};
-use quorate_check::{
-    AppendList, Budget, CasRegister, Counter, Kv, Lock, Queue, Register, Set, Verdict, linearizable,
-};
+use quorate_check::{Budget, Register, Verdict, linearizable};
 
 fn verdict(path: &Path, model: ModelName) -> Verdict {
     let bytes = fs::read(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));

@@ -1,8 +1,9 @@
 //! Ordinary files are read in full, and invalid input is rejected with its line number.
 
+use quorate_check::history::Reply;
 use quorate_check::read::{ModelName, ReadError, ReadErrorKind, parse};
 use quorate_check::txn::{Access, Status, Workload};
-use quorate_check::{Budget, Call, History, Register, Reply, Value, linearizable};
+use quorate_check::{Budget, Call, History, Register, Value, linearizable};
 
 /// A stale read: process, type, function and value.
 const STALE: [(&str, &str, &str, &str); 6] = [

@@ -3,9 +3,12 @@
 use super::oracle::{Order, has_order};
 use super::random::{self, Shape};
 use super::specs::Spec;
+use quorate_check::history::{Operation, Reply};
+use quorate_check::linearizability::Minimal;
+use quorate_check::model::{Decision, Effect, Span};
+use quorate_check::models::{AppendList, CasRegister, Counter, Kv, Lock, Queue, Set};
 use quorate_check::{
-    AppendList, Budget, Call, CasRegister, Counter, Decision, Effect, History, Kv, Lock, Minimal, Model,
-    Operation, Queue, Register, Reply, Set, Span, Value, Verdict, linearizable, minimal, minimal_sequential,
+    Budget, Call, History, Model, Register, Value, Verdict, linearizable, minimal, minimal_sequential,
     sequential,
 };
 use quorate_core::Rng;

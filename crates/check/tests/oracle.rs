@@ -1,4 +1,5 @@
-use quorate_check::{Operation, Reply, Value};
+use quorate_check::Value;
+use quorate_check::history::{Operation, Reply};
 
 use super::specs::Spec;
 

@@ -1,4 +1,5 @@
-use quorate_check::{Call, History, Model, Operation, Reply, Value};
+use quorate_check::history::{Operation, Reply};
+use quorate_check::{Call, History, Model, Value};
 use quorate_core::Rng;
 
 /// The generators for a model's random histories.

@@ -1,9 +1,11 @@
 //! The log readers, on realistic files and on malformed ones.
 
 use proptest::prelude::*;
+use quorate_check::history::Reply;
+use quorate_check::models::{CasRegister, Queue};
 use quorate_check::read::{FailedCas, Format, ModelName, ReadError, ReadErrorKind, parse, parse_strict};
 use quorate_check::txn::Workload;
-use quorate_check::{Budget, Call, CasRegister, History, Queue, Reply, Value, linearizable};
+use quorate_check::{Budget, Call, History, Value, linearizable};
 use quorate_core::Rng;
 
 fn history(text: &str, model: ModelName) -> Result<History, ReadError> {

@@ -1,7 +1,9 @@
 //! How recorded responses are interpreted: timeouts, failures, counter totals and nil.
 
+use quorate_check::history::Reply;
+use quorate_check::models::{CasRegister, Counter, Kv};
 use quorate_check::read::{FailedCas, ModelName, NilRead, ReadErrorKind, parse};
-use quorate_check::{Budget, CasRegister, Counter, History, Kv, Model, Reply, Value, Verdict, linearizable};
+use quorate_check::{Budget, History, Model, Value, Verdict, linearizable};
 
 fn history(text: &str, model: ModelName) -> History {
     let recording = parse(text.as_bytes(), None).unwrap_or_else(|error| panic!("{text}: {error}"));

@@ -3,10 +3,11 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 
-use quorate_check::{
-    Access, Budget, Call, Decision, Effect, History, Minimal, Model, Operation, Queue, Register, Reply, Set,
-    Span, Turn, Value, Verdict, linearizable, minimal,
-};
+use quorate_check::history::{Operation, Reply};
+use quorate_check::linearizability::Minimal;
+use quorate_check::model::{Access, Decision, Effect, Span, Turn};
+use quorate_check::models::{Queue, Set};
+use quorate_check::{Budget, Call, History, Model, Register, Value, Verdict, linearizable, minimal};
 use quorate_core::Rng;
 
 struct Counted<M>(M, Cell<usize>);

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use quorate_check::causal::{BadPatternKind, Causality, causal};
 use quorate_check::convergence::{additions, converged};
+use quorate_check::history::{Operation, Reply};
+use quorate_check::linearizability::Witness;
 use quorate_check::session::{Guarantee, VersionOrder, sessions};
 use quorate_check::{
-    Budget, Call, History, Operation, Register, Reply, Value, Verdict, Witness, linearizable,
-    minimal_sequential, sequential,
+    Budget, Call, History, Register, Value, Verdict, linearizable, minimal_sequential, sequential,
 };
 use quorate_core::Rng;
 

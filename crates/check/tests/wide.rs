@@ -1,9 +1,10 @@
 //! Histories that must get a verdict although they are long, highly concurrent, full of timeouts, or wrong in
 //! one place.
 
+use quorate_check::history::{Operation, Reply};
+use quorate_check::models::{AppendList, Counter, Kv, Queue, Set};
 use quorate_check::{
-    AppendList, Budget, Call, Counter, History, Kv, Model, Operation, Queue, Register, Reply, Set, Value,
-    Verdict, linearizable, minimal, sequential,
+    Budget, Call, History, Model, Register, Value, Verdict, linearizable, minimal, sequential,
 };
 use quorate_core::Rng;
 

@@ -3,10 +3,11 @@
 
 use std::cell::Cell;
 
-use quorate_check::{
-    Access, AppendList, Budget, Call, Counter, Decision, Effect, History, Kv, Lock, Minimal, Model,
-    Operation, Queue, Register, Reply, Roles, Set, Span, Turn, Value, Verdict, linearizable, minimal,
-};
+use quorate_check::history::{Operation, Reply};
+use quorate_check::linearizability::Minimal;
+use quorate_check::model::{Access, Decision, Effect, Roles, Span, Turn};
+use quorate_check::models::{AppendList, Counter, Kv, Lock, Queue, Set};
+use quorate_check::{Budget, Call, History, Model, Register, Value, Verdict, linearizable, minimal};
 
 use crate::faulty::{Fault, Faulty, Object};
 

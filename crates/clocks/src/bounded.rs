@@ -6,10 +6,11 @@ use core::time::Duration;
 
 use quorate_core::Time;
 
+use crate::Error;
 use crate::config::{Invalid, rejected, require};
+use crate::source::TimeSource;
 use crate::sync::{AtomicU64, Ordering, PaddedAtomic, fence};
 use crate::wire::Reader;
-use crate::{Error, TimeSource};
 
 /// An uncertainty interval: inclusive lower and upper bounds on the true time, in 16 bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -87,7 +88,7 @@ pub struct BoundedConfig {
     /// most one day. If it is too small, intervals can miss the true time.
     ///
     /// Use the time daemon's figure (`chronyc tracking`: root dispersion plus half the root delay), or 10 ms
-    /// with plain NTP. For a [`CachedSource`](crate::CachedSource), add the longest time between refreshes.
+    /// with plain NTP. For a [`CachedSource`](crate::source::CachedSource), add the longest time between refreshes.
     pub error: Duration,
     /// The source's maximum drift rate in parts per million, from 0 to 100,000. Quartz oscillators need 50
     /// to 200. Spanner assumes 200.
@@ -239,7 +240,7 @@ impl<S: TimeSource> BoundedClock<S> {
     /// Records that the source has just been synchronised to within `error` (capped at one day). Call it
     /// after each forward or backward step of the source. Until then, intervals use the previous error.
     ///
-    /// Refresh a [`CachedSource`](crate::CachedSource) first. Its stale reading, combined with the new error,
+    /// Refresh a [`CachedSource`](crate::source::CachedSource) first. Its stale reading, combined with the new error,
     /// can give an interval that misses the true time.
     pub fn synchronized(&self, error: Duration) {
         let error = error.min(ERROR_MAX).as_nanos() as i64;

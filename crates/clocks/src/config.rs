@@ -39,4 +39,4 @@ macro_rules! check_config {
     )+};
 }
 
-check_config!(crate::BoundedConfig, crate::CausalConfig);
+check_config!(crate::bounded::BoundedConfig, crate::causal::CausalConfig);

@@ -88,17 +88,3 @@ pub use {
     lamport::LamportClock,
     vector::{Causality, VectorClock, VersionVector},
 };
-
-// Paths of earlier releases.
-#[cfg(feature = "std")]
-#[doc(hidden)]
-pub use source::MonotonicSource;
-#[doc(hidden)]
-pub use {
-    bounded::{BoundedConfig, Interval},
-    delivery::{CausalConfig, CausalMessage, Missing, Received, Refused},
-    hybrid::{BoundProposal, HybridStamp, UniqueStamp},
-    lamport::{LamportStamp, SharedLamportClock},
-    source::{CachedSource, ManualSource, TimeSource},
-    vector::Retired,
-};

@@ -4,10 +4,11 @@ use quorate_causality::{by_bytes, by_text};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{
-    CausalMessage, Dot, Interval, IntervalTreeClock, LamportClock, LamportStamp, Missing, UniqueStamp,
-    VersionVector,
-};
+use crate::bounded::Interval;
+use crate::causal::{CausalMessage, Missing};
+use crate::hybrid::UniqueStamp;
+use crate::lamport::LamportStamp;
+use crate::{Dot, IntervalTreeClock, LamportClock, VersionVector};
 
 by_bytes!(deserialize_bytes: LamportStamp, LamportClock, Interval, Missing);
 by_bytes!(deserialize_byte_buf: IntervalTreeClock);

@@ -50,7 +50,7 @@ impl TimeSource for MonotonicSource {
 /// Call [`refresh`](Self::refresh) from an existing loop, or spawn [`keep_fresh`](Self::keep_fresh). The
 /// value lags by up to the refresh interval. That lag reduces the skew that a hybrid clock tolerates, and
 /// once it reaches `drift_max` the clock rejects healthy peers. For a bounded clock, add the lag to
-/// [`BoundedConfig::error`](crate::BoundedConfig::error).
+/// [`BoundedConfig::error`](crate::bounded::BoundedConfig::error).
 ///
 /// [`TimeSource::reading`] follows backward steps at the next refresh, so it recovers from a corrected jump.
 /// [`TimeSource::now`] stays monotonic.
@@ -79,7 +79,8 @@ impl CachedSource {
     ///
     /// ```
     /// # use std::{sync::Arc, time::Duration};
-    /// # use quorate_clocks::{CachedSource, WallSource};
+    /// # use quorate_clocks::source::CachedSource;
+    /// # use quorate_clocks::WallSource;
     /// # async fn sleep(_: Duration) {}
     /// # fn spawn(_: impl Future<Output = ()> + Send + 'static) {}
     /// let cached = Arc::new(CachedSource::new(&WallSource::new()));

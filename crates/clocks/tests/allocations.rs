@@ -3,7 +3,8 @@
 use std::hint::black_box;
 
 use allocation_counter::measure;
-use quorate_clocks::{Causality, DottedSet, Error, IntervalTreeClock, Retired, VectorClock, VersionVector};
+use quorate_clocks::vector::Retired;
+use quorate_clocks::{Causality, DottedSet, Error, IntervalTreeClock, VectorClock, VersionVector};
 use quorate_core::StoreId;
 
 fn actor(number: usize) -> StoreId {

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
-use quorate_clocks::{
-    CausalBuffer, CausalConfig, CausalMessage, Dot, Error, Missing, Received, Refused, Retired, VersionVector,
-};
+use quorate_clocks::delivery::{CausalConfig, CausalMessage, Missing, Received, Refused};
+use quorate_clocks::vector::Retired;
+use quorate_clocks::{CausalBuffer, Dot, Error, VersionVector};
 use quorate_core::{Rng, StoreId};
 
 fn actor(number: usize) -> StoreId {

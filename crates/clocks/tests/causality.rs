@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use crate::support::{Action, Event, Set, execution};
 use proptest::prelude::*;
+use quorate_clocks::hybrid::HybridStamp;
+use quorate_clocks::lamport::{LamportStamp, SharedLamportClock};
+use quorate_clocks::source::ManualSource;
 use quorate_clocks::{
-    Causality, HybridClock, HybridConfig, HybridStamp, IntervalTreeClock, LamportClock, LamportStamp,
-    ManualSource, SharedLamportClock, VectorClock, VersionVector,
+    Causality, HybridClock, HybridConfig, IntervalTreeClock, LamportClock, VectorClock, VersionVector,
 };
 use quorate_core::{NodeId, Rng, StoreId, Time};
 

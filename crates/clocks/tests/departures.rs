@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_clocks::{
-    CausalBuffer, CausalConfig, CausalMessage, Dot, Error, Received, Retired, VersionVector,
-};
+use quorate_clocks::delivery::{CausalConfig, CausalMessage, Received};
+use quorate_clocks::vector::Retired;
+use quorate_clocks::{CausalBuffer, Dot, Error, VersionVector};
 use quorate_core::{Rng, StoreId};
 
 fn actor(number: usize) -> StoreId {
@@ -215,7 +215,7 @@ impl Member {
 
     fn take(&mut self, message: &CausalMessage<u64>) {
         match self.buffer.receive(message.clone()) {
-            Ok(_) | Err(quorate_clocks::Refused { error: Error::Retired { .. }, .. }) => {}
+            Ok(_) | Err(quorate_clocks::delivery::Refused { error: Error::Retired { .. }, .. }) => {}
             Err(refused) => panic!("{refused}"),
         }
     }

@@ -2,10 +2,12 @@
 
 use std::fmt::Debug;
 
-use quorate_clocks::{
-    CausalMessage, Dot, DottedSet, HybridStamp, Interval, IntervalTreeClock, LamportClock, LamportStamp,
-    Missing, Retired, UniqueStamp, VectorClock, VersionVector,
-};
+use quorate_clocks::bounded::Interval;
+use quorate_clocks::delivery::{CausalMessage, Missing};
+use quorate_clocks::hybrid::{HybridStamp, UniqueStamp};
+use quorate_clocks::lamport::LamportStamp;
+use quorate_clocks::vector::Retired;
+use quorate_clocks::{Dot, DottedSet, IntervalTreeClock, LamportClock, VectorClock, VersionVector};
 use quorate_core::{NodeId, StoreId, Time};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

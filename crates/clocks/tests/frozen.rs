@@ -2,10 +2,13 @@
 
 use std::fmt::Debug;
 
+use quorate_clocks::bounded::{BoundedConfig, Interval};
+use quorate_clocks::delivery::{CausalConfig, CausalMessage, Missing};
+use quorate_clocks::hybrid::HybridStamp;
+use quorate_clocks::lamport::{LamportStamp, SharedLamportClock};
+use quorate_clocks::vector::Retired;
 use quorate_clocks::{
-    BoundedConfig, CausalConfig, CausalMessage, Dot, DottedSet, Error, HybridConfig, HybridStamp, Interval,
-    IntervalTreeClock, LamportClock, LamportStamp, Missing, Retired, SharedLamportClock, VectorClock,
-    VersionVector,
+    Dot, DottedSet, Error, HybridConfig, IntervalTreeClock, LamportClock, VectorClock, VersionVector,
 };
 use quorate_core::{NodeId, StoreId, Time};
 use serde::Serialize;

@@ -4,10 +4,15 @@ use std::fmt::Debug;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use quorate_clocks::bounded::{BoundedConfig, Interval};
+use quorate_clocks::delivery::{CausalConfig, CausalMessage, Missing};
+use quorate_clocks::hybrid::HybridStamp;
+use quorate_clocks::lamport::LamportStamp;
+use quorate_clocks::source::ManualSource;
+use quorate_clocks::vector::Retired;
 use quorate_clocks::{
-    BoundedConfig, CausalBuffer, CausalConfig, CausalMessage, Causality, Dot, DottedSet, Error, HybridClock,
-    HybridConfig, HybridStamp, Interval, IntervalTreeClock, LamportClock, LamportStamp, ManualSource,
-    Missing, Retired, VectorClock, VersionVector,
+    CausalBuffer, Causality, Dot, DottedSet, Error, HybridClock, HybridConfig, IntervalTreeClock,
+    LamportClock, VectorClock, VersionVector,
 };
 use quorate_core::{NodeId, Rng, StoreId, Time};
 use serde::Serialize;

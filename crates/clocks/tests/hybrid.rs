@@ -3,9 +3,9 @@
 use std::time::{Duration, SystemTime};
 
 use proptest::prelude::*;
-use quorate_clocks::{
-    CachedSource, Error, HybridClock, HybridConfig, HybridStamp, ManualSource, TimeSource, WallSource,
-};
+use quorate_clocks::hybrid::HybridStamp;
+use quorate_clocks::source::{CachedSource, ManualSource, TimeSource};
+use quorate_clocks::{Error, HybridClock, HybridConfig, WallSource};
 use quorate_core::{Rng, Time};
 
 /// The clock of the paper (figure 5), with a counter that carries.

@@ -6,7 +6,8 @@ use std::hash::{Hash, Hasher};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
-use quorate_clocks::{Causality, DottedSet, Retired, VersionVector};
+use quorate_clocks::vector::Retired;
+use quorate_clocks::{Causality, DottedSet, VersionVector};
 use quorate_core::{Fingerprint, Rng, StoreId};
 
 fn config(cases: u32) -> ProptestConfig {

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use loom::sync::Arc;
 use loom::thread;
-use quorate_clocks::{
-    BoundedClock, BoundedConfig, Error, HybridClock, HybridConfig, HybridStamp, LamportStamp, ManualSource,
-    SharedLamportClock, TimeSource,
-};
+use quorate_clocks::bounded::BoundedConfig;
+use quorate_clocks::hybrid::HybridStamp;
+use quorate_clocks::lamport::{LamportStamp, SharedLamportClock};
+use quorate_clocks::source::{ManualSource, TimeSource};
+use quorate_clocks::{BoundedClock, Error, HybridClock, HybridConfig};
 use quorate_core::{NodeId, Time};
 
 /// A stopped wall clock, so that only the counter distinguishes stamps.

@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
+use quorate_clocks::delivery::CausalConfig;
+use quorate_clocks::hybrid::HybridStamp;
+use quorate_clocks::source::ManualSource;
+use quorate_clocks::vector::Retired;
 use quorate_clocks::{
-    CausalBuffer, CausalConfig, Causality, DottedSet, Error, HybridClock, HybridConfig, HybridStamp,
-    IntervalTreeClock, ManualSource, Retired, VectorClock, VersionVector, WallSource,
+    CausalBuffer, Causality, DottedSet, Error, HybridClock, HybridConfig, IntervalTreeClock, VectorClock,
+    VersionVector, WallSource,
 };
 use quorate_core::{StoreId, Time};
 

@@ -9,10 +9,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use proptest::prelude::*;
-use quorate_clocks::{
-    BoundedClock, BoundedConfig, CachedSource, Error, Interval, ManualSource, MonotonicSource, TimeSource,
-    WallSource,
-};
+use quorate_clocks::bounded::{BoundedConfig, Interval};
+use quorate_clocks::source::{CachedSource, ManualSource, MonotonicSource, TimeSource};
+use quorate_clocks::{BoundedClock, Error, WallSource};
 use quorate_core::{Outcome, Rng, Time};
 
 const MS: Duration = Duration::from_millis(1);

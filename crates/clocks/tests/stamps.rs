@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use quorate_clocks::{
-    Dot, Error, HybridClock, HybridConfig, HybridStamp, LamportStamp, ManualSource, NodeId, StoreId, Time,
-    UniqueStamp,
-};
+use quorate_clocks::hybrid::{HybridStamp, UniqueStamp};
+use quorate_clocks::lamport::LamportStamp;
+use quorate_clocks::source::ManualSource;
+use quorate_clocks::{Dot, Error, HybridClock, HybridConfig, NodeId, StoreId, Time};
 
 fn stamp(millis: u64, counter: u16) -> HybridStamp {
     HybridStamp::new(millis, counter).expect("in range")

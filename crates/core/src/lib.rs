@@ -30,7 +30,7 @@ mod protocol;
 mod rng;
 #[doc(hidden)]
 pub mod schema;
-#[cfg(feature = "svg")]
+#[cfg(feature = "alloc")]
 #[doc(hidden)]
 pub mod svg;
 #[doc(hidden)]

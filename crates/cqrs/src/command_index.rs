@@ -104,7 +104,9 @@ pub(crate) fn digest(stream: &StreamId, id: &str) -> String {
     if id.starts_with(DIGEST_PREFIX) {
         return id.to_owned();
     }
-    format!("{DIGEST_PREFIX}{:x}", Sha256::digest(format!("{}/{id}", marker_key(stream))))
+    let digest = Sha256::digest(format!("{}/{id}", marker_key(stream)));
+    let hex = String::from_iter(digest.iter().map(|byte| format!("{byte:02x}")));
+    format!("{DIGEST_PREFIX}{hex}")
 }
 
 /// The marker's key in the index of plain IDs, which release 0.1.2 writes to any store.

@@ -19,7 +19,7 @@ pub mod manual;
 mod projection;
 mod relay;
 mod repository;
-#[cfg(feature = "sqlite-any")]
+#[cfg(feature = "sqlite")]
 pub mod sqlite;
 pub mod store;
 mod upcast;

@@ -1,7 +1,8 @@
 //! Power failures at each write boundary of the simulated disk.
 
 use quorate_cqrs::{Checkpoint, CommandOptions, Commit, EventStore, Repository};
-use quorate_wal::{CrashFates, SimulatedDisk, Tear};
+use quorate_wal::SimulatedDisk;
+use quorate_wal::simulated::{CrashFates, Tear};
 
 use crate::account::Account;
 use crate::wal::open;

@@ -14,7 +14,7 @@ mod projector;
 mod relay;
 #[cfg(feature = "jetstream")]
 mod servers;
-#[cfg(feature = "sqlite-any")]
+#[cfg(feature = "sqlite")]
 mod sqlite;
 mod suite;
 #[cfg(feature = "wal")]

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use quorate_cqrs::handle::{Handle, ProjectorEvent};
 use quorate_cqrs::{Error, EventStore, Projector, Relay};
-use quorate_messaging::{Embedded, GroupConfig, Message, Queue, TopicConfig};
+use quorate_messaging::settings::{GroupConfig, TopicConfig};
+use quorate_messaging::{Embedded, Message, Queue};
 
 use crate::account::{Account, Changed, PATIENCE, deposit, stream};
 
@@ -115,11 +116,12 @@ async fn a_full_queue_holds_the_relay_back_and_loses_nothing() {
 }
 
 /// The store and the broker lose power together, after each write of either one.
-#[cfg(all(feature = "sqlite-any", feature = "wal"))]
+#[cfg(all(feature = "sqlite", feature = "wal"))]
 mod crashes {
     use quorate_cqrs::sqlite::{Database, Inbox, rusqlite::Connection};
     use quorate_cqrs::{BoxError, Projection};
-    use quorate_wal::{Config, CrashFates, SimulatedDisk};
+    use quorate_wal::simulated::CrashFates;
+    use quorate_wal::{Config, SimulatedDisk};
 
     use super::*;
 
@@ -127,7 +129,7 @@ mod crashes {
     async fn run([events, messages]: &[SimulatedDisk; 2], database: &Database) -> Result<usize, BoxError> {
         let store = crate::wal::open(events)?;
         let broker = Embedded::with_disk(messages.clone(), Config::with_segment_bytes(16 << 10)).await?;
-        let queue = Queue::open(Arc::new(broker), "amounts").await?;
+        let queue = Queue::attach(Arc::new(broker), "amounts").await?;
         let (mut relay, inbox, mut repeats) = (relay(&store, &queue), Inbox::new(database, "sum"), 0);
         for version in 0..4 {
             if store.head().await? == version {
@@ -175,7 +177,7 @@ mod crashes {
 #[tokio::test(start_paused = true)]
 async fn an_idle_relay_is_unready_once_its_broker_is_closed() {
     let (store, broker) = (EventStore::memory(), Embedded::memory());
-    let queue = Queue::open(Arc::new(broker.clone()), "amounts").await.unwrap();
+    let queue = Queue::attach(Arc::new(broker.clone()), "amounts").await.unwrap();
     let projector = Projector::start(&store, relay(&store, &queue));
     tokio::time::sleep(PATIENCE).await;
     assert_eq!(projector.health(), Ok(()));

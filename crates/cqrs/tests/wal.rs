@@ -4,7 +4,8 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use quorate_cqrs::store::Wal;
 use quorate_cqrs::{Error, EventStore, Outcome, Projector, Repository};
-use quorate_wal::{Config, CrashFates, Log, SimulatedDisk, StreamId};
+use quorate_wal::simulated::CrashFates;
+use quorate_wal::{Config, Log, SimulatedDisk, StreamId};
 
 use crate::account::{Account, Changed, PATIENCE, balances, deposit, stream};
 

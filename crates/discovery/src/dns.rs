@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::select;
 use futures_util::{StreamExt, stream};
-use quorate_net::DnsResolver;
+use quorate_net::resolve::DnsResolver;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::discovery::jittered;
@@ -28,7 +28,7 @@ use crate::{Error, Instance};
 /// failure keeps the last good addresses. So does a name without records, unless you choose
 /// [`with_negative_answers`](Self::with_negative_answers), as most programs should.
 ///
-/// Queries have the timeouts of `quorate_net::DnsResolver`.
+/// Queries have the timeouts of `quorate_net::resolve::DnsResolver`.
 ///
 /// ```no_run
 /// use quorate_discovery::{Discovery, Dns};

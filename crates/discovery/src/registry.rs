@@ -33,8 +33,11 @@ mod table;
 
 use std::time::Duration;
 
+pub use quorate_raft::seed::Autopilot;
+pub use quorate_raft::status::Availability;
+pub use quorate_raft::storage::Memory;
 #[doc(no_inline)]
-pub use quorate_raft::{Config, Log, Memory, Seed, seed::Autopilot, status::Availability};
+pub use quorate_raft::{Config, Log, Seed};
 use quorate_transport::ProtocolId;
 
 pub use self::client::Client;

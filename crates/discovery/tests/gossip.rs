@@ -53,7 +53,7 @@ impl Harness for GossipNodes {
     async fn inject(&mut self, fault: Fault) -> bool {
         match fault {
             Fault::Disconnect => self.network.isolate(1.into()),
-            Fault::Reconnect => self.network.mend_all(),
+            Fault::Reconnect => self.network.heal_all(),
             _ => return false,
         }
         true
@@ -98,7 +98,7 @@ async fn an_isolated_node_keeps_its_list_and_then_drops_only_the_dead() {
     expect_no_change(&mut watch, MINUTE).await;
     assert_eq!(cluster.nodes[0].0.members().len(), 1);
     assert!(watch.error().is_some());
-    cluster.network.mend_all();
+    cluster.network.heal_all();
     assert_eq!(ids(&watch.next().await.unwrap()), ["2", "3", "4", "5"]);
 }
 
@@ -110,7 +110,7 @@ async fn a_node_that_was_declared_failed_is_listed_again() {
     expect(&mut watch, &["c"]).await;
     cluster.network.isolate(3.into());
     expect(&mut watch, &[]).await;
-    cluster.network.mend_all();
+    cluster.network.heal_all();
     expect(&mut watch, &["c"]).await;
 }
 

@@ -11,7 +11,7 @@ use quorate_discovery::registry::{
     Availability, Client, Config, Log, Memory, REGISTRY_PROTOCOL, RegistryEvent, Server,
 };
 use quorate_discovery::{Discovery, Error, Handle, Provider, Registration, Watch};
-use quorate_raft::RoleKind;
+use quorate_raft::status::RoleKind;
 use quorate_transport::{
     Body, CallError, Handler, Incoming, MemoryNetwork, Message, NodeIdentity, Status, Transport,
 };
@@ -105,7 +105,7 @@ impl Harness for RegistryServers {
     async fn inject(&mut self, fault: Fault) -> bool {
         match fault {
             Fault::Disconnect => self.network.isolate(WATCHER),
-            Fault::Reconnect => self.network.mend_all(),
+            Fault::Reconnect => self.network.heal_all(),
             Fault::Compact => self.compact().await,
             Fault::ChangeLeader => self.crash(self.leader().await),
             _ => return false,
@@ -181,7 +181,7 @@ async fn a_watch_on_a_lagging_replica_resynchronises_from_a_snapshot() {
     let _new = cluster.register("new").await;
     cluster.compact().await;
     until(|| watch.error().is_some()).await;
-    cluster.network.mend_all();
+    cluster.network.heal_all();
     assert_eq!(ids(&watch.next().await.unwrap()), ["new"]);
 }
 
@@ -201,7 +201,7 @@ async fn leader_failures_at_any_moment_expire_no_live_instance() {
                 .for_each(|id| cluster.network.cut(id.into(), leader.into())),
         }
         expect_no_change(&mut watch, rng.duration(Duration::ZERO..TTL * 2)).await;
-        cluster.network.mend_all();
+        cluster.network.heal_all();
         if round % 3 == 0 {
             cluster.boot(leader).await;
         }
@@ -229,10 +229,10 @@ async fn a_leader_that_has_not_noticed_its_isolation_expires_nothing() {
         expect_no_change(&mut watch, TTL * 2).await;
         assert_eq!(cluster.servers[&1].raft().status().role, RoleKind::Leader);
         // The servers meet again before the registrar reaches one.
-        (2..=3).for_each(|id| cluster.network.mend(1.into(), id.into()));
-        cluster.network.mend(WATCHER, 1.into());
+        (2..=3).for_each(|id| cluster.network.heal(1.into(), id.into()));
+        cluster.network.heal(WATCHER, 1.into());
         expect_no_change(&mut watch, TTL / 4).await;
-        cluster.network.mend_all();
+        cluster.network.heal_all();
         expect_no_change(&mut watch, TTL * 2).await;
     }
 }
@@ -394,7 +394,7 @@ async fn a_failed_start_unlocks_the_log() {
     let _occupant = transport.register(REGISTRY_PROTOCOL, Arc::new(Occupant)).unwrap();
     let (config, log) = (Config::new(1).members([SERVERS[0]]), Log::open(directory.path()).unwrap());
     let error = Server::start(config, log, transport).await.unwrap_err();
-    assert!(matches!(error, quorate_raft::StartError::Transport(_)), "{error}");
+    assert!(matches!(error, quorate_raft::error::StartError::Transport(_)), "{error}");
     Log::open(directory.path()).unwrap();
 }
 

@@ -6,7 +6,6 @@
 mod publisher;
 mod replicated;
 mod streams;
-#[cfg(feature = "task")]
 mod task;
 
 use std::borrow::Cow;
@@ -16,7 +15,6 @@ use std::sync::Arc;
 pub use publisher::{Observer, Publisher};
 pub use replicated::{Replicated, UnsafeToStop};
 pub use streams::{Events, Lagged, Watch};
-#[cfg(feature = "task")]
 pub use task::{ShutdownSignal, Task};
 
 use crate::StopReason;

@@ -31,5 +31,4 @@ pub use host::{Context, Host};
 pub use inbox::Inbox;
 pub use quorate_core::{Checkable, Core, HasOutcome, InvalidConfig, Outcome, Time};
 pub use storage::Storage;
-#[cfg(feature = "shared-writer")]
 pub use storage::shared::SharedWriter;

@@ -7,9 +7,10 @@ use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use quorate_core::{Core, NodeId};
+use quorate_transport::error::RegisterError;
 use quorate_transport::{
-    Body, Handler, Incoming, Message, NodeIdentity, ProtocolId, RegisterError, Registration, SendError,
-    Status, StatusCode, Transport,
+    Body, Handler, Incoming, Message, NodeIdentity, ProtocolId, Registration, SendError, Status, StatusCode,
+    Transport,
 };
 use tokio::sync::watch;
 

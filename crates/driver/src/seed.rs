@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_core::NodeId;
-use quorate_transport::{AddressError, Refusal, Transport};
+use quorate_transport::Transport;
+use quorate_transport::error::{AddressError, Refusal};
 use tokio::time::Instant;
 
 /// What a process says about itself.

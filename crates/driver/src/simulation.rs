@@ -76,11 +76,11 @@ impl DiskStall {
     }
 
     /// Has each load of a snapshot take this long, as a large one does.
-    #[doc(hidden)]
     pub fn set_snapshot_load_time(&self, time: Duration) {
         self.0.snapshot_load_micros.store(time.as_micros() as u64, Ordering::Relaxed);
     }
 
+    /// For `quorate-raft`, whose driver loads the snapshots.
     #[doc(hidden)]
     pub fn snapshot_load_time(&self) -> Duration {
         Duration::from_micros(self.0.snapshot_load_micros.load(Ordering::Relaxed))

@@ -1,4 +1,3 @@
-#[cfg(feature = "shared-writer")]
 pub(crate) mod shared;
 
 use std::convert::Infallible;
@@ -72,13 +71,11 @@ pub trait Storage<H: Host>: Send + 'static {
 
     /// The writer that should [stage](Self::stage) this job. Return `None`, the default, for a job that may
     /// take long.
-    #[cfg(feature = "shared-writer")]
     fn shared_writer(&self, _job: &H::Job) -> Option<&crate::SharedWriter> {
         None
     }
 
     /// Buffers a shared writer's jobs. [`run`](Self::run) follows with no jobs, to sync and complete them.
-    #[cfg(feature = "shared-writer")]
     fn stage(&mut self, jobs: Vec<H::Job>, complete: impl FnMut(Input<H>)) -> Result<(), H::Error> {
         self.run(jobs.into_iter(), complete)
     }
@@ -186,7 +183,6 @@ impl<H: Host, S: Storage<H>> Pool<H, S> {
     fn resume(self: &Arc<Self>, mut queue: MutexGuard<'_, Queue<H, S>>) {
         let Some(storage) = queue.storage.take() else { return };
         let pool = Arc::clone(self);
-        #[cfg(feature = "shared-writer")]
         if let Some(writer) = queue.jobs.first().and_then(|job| storage.shared_writer(job)).cloned() {
             drop(queue);
             return writer.submit(pool, storage);
@@ -199,7 +195,6 @@ impl<H: Host, S: Storage<H>> Pool<H, S> {
         let mut jobs = Vec::new();
         loop {
             let mut queue = self.lock();
-            #[cfg(feature = "shared-writer")]
             if queue.jobs.first().is_some_and(|job| storage.shared_writer(job).is_some()) {
                 queue.storage = Some(storage);
                 return self.resume(queue);

@@ -2,11 +2,9 @@
 
 mod drain;
 mod event_loop;
-#[cfg(feature = "task")]
 mod handle;
 #[cfg(feature = "transport")]
 mod network;
 mod probe;
-#[cfg(feature = "shared-writer")]
 mod shared_writer;
 mod storage;

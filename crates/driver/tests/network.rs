@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use quorate_driver::Builder;
 use quorate_driver::network::Network;
+use quorate_transport::error::RegisterError;
 use quorate_transport::{
-    CallError, ClusterId, Incoming, MemoryNetwork, Message, NodeId, ProtocolId, RegisterError, SendError,
-    StatusCode, Transport,
+    CallError, ClusterId, Incoming, MemoryNetwork, Message, NodeId, ProtocolId, SendError, StatusCode,
+    Transport,
 };
 
 use crate::probe::{Input, start};

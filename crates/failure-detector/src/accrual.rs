@@ -4,7 +4,9 @@ use std::time::{Duration, Instant};
 
 use quorate_core::Time;
 
-use crate::{Aim, Beat, Config, Detector, Error, Phi, PhiConfig};
+use crate::detector::{Beat, Detector};
+use crate::phi::{Phi, PhiConfig};
+use crate::{Aim, Config, Error};
 
 /// A phi accrual failure detector for one peer, on [`Instant`], like Akka's `PhiAccrualFailureDetector`.
 ///

@@ -5,9 +5,12 @@ use std::time::Duration;
 
 use quorate_core::{Checkable, InvalidConfig, Time};
 
-use crate::detector::SECOND;
+use crate::Error;
+use crate::adaptive::Adaptive;
+use crate::detector::{Beat, Custom, Detector, SECOND};
+use crate::method::{AnyDetector, Method};
 use crate::monitor::EARLY_DIVISOR;
-use crate::{Adaptive, AnyDetector, Beat, Custom, Detector, Error, Method, Phi, PhiConfig};
+use crate::phi::{Phi, PhiConfig};
 
 /// Failure detector settings: a target false positive rate or a maximum detection time.
 ///
@@ -147,15 +150,8 @@ impl Config {
     /// let peer = Monitor::new(&config, Time::ZERO)?;
     /// # Ok::<(), quorate_failure_detector::Error>(())
     /// ```
-    #[doc(alias = "for_mistakes_per_hour")]
     pub fn for_false_positives_per_hour(rate: f64) -> Self {
         Self { aim: Aim::MistakesPerHour(rate), ..Self::default() }
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "TBD", note = "renamed to `for_false_positives_per_hour`")]
-    pub fn for_mistakes_per_hour(mistakes: f64) -> Self {
-        Self::for_false_positives_per_hour(mistakes)
     }
 
     /// Suspects a peer `time` after its last heartbeat. Sets the interval to `time / 5`, so that a false

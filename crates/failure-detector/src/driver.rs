@@ -20,10 +20,10 @@ use tokio::sync::{broadcast, watch};
 
 use self::host::{Link, Scheduler, SchedulerHost};
 pub(crate) use self::shared::Shared;
+use crate::heartbeat::Heartbeat;
 use crate::observed::Observed;
-#[cfg(feature = "trace")]
 use crate::trace::Trace;
-use crate::{Config, Error, Event, Heartbeat, Quality, Status, Watcher};
+use crate::{Config, Error, Event, Quality, Status, Watcher};
 
 /// The transport protocol ID of heartbeats. See [`Heartbeat::to_bytes`] for the format.
 pub const HEARTBEAT_PROTOCOL: ProtocolId = ProtocolId::new(0x0010);
@@ -39,7 +39,7 @@ pub const HEARTBEAT_PROTOCOL: ProtocolId = ProtocolId::new(0x0010);
 /// Dropping the handle stops the heartbeats, so peers will suspect this node. They see a new detector on the
 /// same transport as a restart.
 ///
-/// It also stops on [`Handle::shutdown`], if a [`Custom`](crate::Custom) detector panics, or if the runtime
+/// It also stops on [`Handle::shutdown`], if a [`Custom`](crate::detector::Custom) detector panics, or if the runtime
 /// shuts down. A stopped detector suspects no peer, ends its [`Events`] streams and returns `false` from
 /// [`is_running`](Self::is_running).
 ///
@@ -212,15 +212,9 @@ impl FailureDetector {
     ///
     /// This is only needed when a virtual machine was paused or migrated. Process pauses and system suspend
     /// are detected automatically. `by` is capped at one year.
-    #[doc(alias("VM pause", "stood_still"))]
+    #[doc(alias("VM pause"))]
     pub fn report_pause(&self, by: Duration) {
         self.shared.report_pause(by.min(PAUSE_MAX));
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "TBD", note = "renamed to `report_pause`")]
-    pub fn stood_still(&self, by: Duration) {
-        self.report_pause(by);
     }
 
     /// Whether the detector's task is still running.
@@ -262,8 +256,6 @@ impl FailureDetector {
     }
 }
 
-#[cfg(feature = "trace")]
-#[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 impl FailureDetector {
     /// Starts recording the peer's last `beats_max` heartbeats for replay, discarding any earlier recording.
     /// The limit is capped at [`Trace::RECORDED_MAX`], and each heartbeat uses 32 bytes. Save the result with

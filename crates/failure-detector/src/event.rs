@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_core::{BootId, NodeId, Time};
 
-use crate::Heartbeat;
+use crate::heartbeat::Heartbeat;
 
 /// The local view of a peer's liveness.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]

@@ -5,7 +5,6 @@
 #![cfg_attr(not(feature = "tokio"), doc = "[`Handle`]: #features")]
 #![cfg_attr(not(feature = "tokio"), doc = "[`Observed`]: #features")]
 #![cfg_attr(not(feature = "tokio"), doc = "[`Transport`]: #features")]
-#![cfg_attr(not(feature = "trace"), doc = "[`trace`]: #features")]
 //! [choosing]: manual::choosing
 //! [design]: manual::design
 //! [`Adaptive`]: algorithm::Adaptive
@@ -71,8 +70,6 @@ mod clock;
 mod driver;
 #[cfg(feature = "tokio")]
 mod observed;
-#[cfg(feature = "trace")]
-#[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 pub mod trace;
 
 /// The detection algorithms, and the trait for your own.
@@ -116,21 +113,3 @@ pub use quorate_core::{BootId, Checkable, Liveness, NodeId, Time};
 #[cfg_attr(docsrs, doc(cfg(feature = "tokio")))]
 pub use quorate_driver::Handle;
 pub use watcher::Watcher;
-
-// Paths of earlier releases.
-#[cfg(feature = "tokio")]
-#[doc(hidden)]
-pub use driver::HEARTBEAT_PROTOCOL;
-#[doc(hidden)]
-pub use {
-    adaptive::Adaptive,
-    classical::{Bertier, Chen, Fixed, Longest},
-    detector::{Beat, Custom, Detector},
-    event::{Input, Output},
-    heartbeat::{Heartbeat, Place},
-    manual::choosing,
-    method::{AnyDetector, Method},
-    monitor::Heard,
-    phi::{Model, Phi, PhiConfig},
-    quorate_core::{Core, Fingerprint, Outcome, Rng},
-};

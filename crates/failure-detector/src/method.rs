@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::{Adaptive, Beat, Bertier, Chen, Custom, Detector, Fixed, Longest, Model, Phi, PhiConfig};
+use crate::adaptive::Adaptive;
+use crate::classical::{Bertier, Chen, Fixed, Longest};
+use crate::detector::{Beat, Custom, Detector};
+use crate::phi::{Model, Phi, PhiConfig};
 
 /// The built-in detection algorithms, for configuration and comparison.
 #[doc(alias("algorithm"))]

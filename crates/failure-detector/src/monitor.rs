@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use quorate_core::{BootId, Time};
 
-use crate::detector::nanos;
-#[cfg(feature = "trace")]
+use crate::detector::{Beat, Detector, nanos};
+use crate::heartbeat::{Heartbeat, Place};
+use crate::method::AnyDetector;
 use crate::trace::{Recorder, Trace};
-use crate::{AnyDetector, Beat, Config, Detector, Error, Heartbeat, Place, Quality};
+use crate::{Config, Error, Quality};
 
 /// A failure detector for one peer that handles duplicates, restarts, clock steps and local pauses.
 ///
@@ -82,7 +83,6 @@ pub struct Monitor {
     /// The peer's earlier incarnations, newest first.
     replaced: [Option<Incarnation>; REPLACED_MAX],
     quality: Quality,
-    #[cfg(feature = "trace")]
     recorder: Option<Box<Recorder>>,
 }
 
@@ -137,7 +137,6 @@ impl Monitor {
             samples: 0,
             replaced: [None; REPLACED_MAX],
             quality: Quality::default(),
-            #[cfg(feature = "trace")]
             recorder: None,
         }
     }
@@ -394,7 +393,6 @@ impl Monitor {
 
     fn skip_in_detector(&mut self, time: Duration) {
         self.detector.skip(time);
-        #[cfg(feature = "trace")]
         if let Some(recorder) = &mut self.recorder {
             recorder.skip(time);
         }
@@ -402,7 +400,6 @@ impl Monitor {
 
     fn feed_detector(&mut self, beat: Beat) {
         self.detector.heartbeat(beat);
-        #[cfg(feature = "trace")]
         if let Some(recorder) = &mut self.recorder {
             recorder.hear(beat);
         }
@@ -433,7 +430,6 @@ impl Monitor {
     fn restart(&mut self) -> Heard {
         (self.detector, self.level) = self.config.detector();
         self.samples = 0;
-        #[cfg(feature = "trace")]
         if let Some(recorder) = &mut self.recorder {
             recorder.restart();
         }
@@ -451,8 +447,6 @@ impl Monitor {
     }
 }
 
-#[cfg(feature = "trace")]
-#[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 impl Monitor {
     /// Starts recording the last `beats_max` accepted heartbeats, discarding any earlier recording. The limit
     /// is clamped to between 1 and [`Trace::RECORDED_MAX`], and each heartbeat uses 32 bytes.

@@ -11,9 +11,10 @@ use std::task::{Context, Poll, Wake, Waker, ready};
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
+use quorate_transport::error::RegisterError;
 use quorate_transport::{
-    Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, ProtocolId, RegisterError, Registration,
-    SendError, Status, Transport,
+    Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, ProtocolId, Registration, SendError,
+    Status, Transport,
 };
 
 use crate::driver::Shared;

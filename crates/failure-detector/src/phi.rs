@@ -13,7 +13,7 @@ use crate::tail;
 ///
 /// Suspicion is φ: -log₁₀ of the probability that a heartbeat arrives this late, estimated from recent
 /// intervals. If the model holds, a threshold of 1 gives one false positive per 10 heartbeats, and 8 gives
-/// one per 10⁸. Real tails are usually heavier, so prefer [`Adaptive`](crate::Adaptive) where long pauses
+/// one per 10⁸. Real tails are usually heavier, so prefer [`Adaptive`](crate::adaptive::Adaptive) where long pauses
 /// occur.
 ///
 /// Updates and queries are O(1). A window of 1,000 intervals uses 8 kB. [`PhiAccrual`](crate::PhiAccrual)

@@ -27,7 +27,7 @@ pub use self::generate::Kind;
 pub(crate) use self::record::Recorder;
 pub use self::replay::{Score, calibrate, replay};
 pub use self::text::{TraceError, TraceProblem};
-use crate::Beat;
+use crate::detector::Beat;
 
 /// One peer's heartbeat arrivals, with increasing times and sequence numbers.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -59,7 +59,7 @@ impl Trace {
     }
 
     /// Excludes `by` from the gap before the next heartbeat, for a local pause or suppressed heartbeats.
-    /// Replay passes it to [`Detector::skip`](crate::Detector::skip) and leaves it out of the scores.
+    /// Replay passes it to [`Detector::skip`](crate::detector::Detector::skip) and leaves it out of the scores.
     pub fn skip(&mut self, by: Duration) {
         let before = self.beats.len();
         // Before the first one, there is no silence yet.

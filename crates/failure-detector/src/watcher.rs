@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use quorate_core::{BootId, Core, Fingerprint, Liveness, NodeId, Time};
 
-use crate::monitor::RUN_SHIFT;
+use crate::event::{Input, Output};
+use crate::heartbeat::Heartbeat;
+use crate::monitor::{Heard, RUN_SHIFT};
 use crate::traffic::Traffic;
 use crate::wheel::{Entry, Wheel};
-use crate::{Config, Error, Event, Heard, Heartbeat, Input, Monitor, Output, Quality, Status, Trust};
+use crate::{Config, Error, Event, Monitor, Quality, Status, Trust};
 
 /// A sans-IO failure detector for many peers: schedules heartbeats and reports status changes.
 ///
@@ -209,7 +211,6 @@ impl Watcher {
         self.monitor(node).map(Monitor::quality)
     }
 
-    #[cfg(feature = "trace")]
     pub(crate) fn monitor_mut(&mut self, node: NodeId) -> Option<&mut Monitor> {
         let index = *self.indices.get(&node)?;
         self.peers[index as usize].as_mut().map(|peer| &mut peer.monitor)
@@ -249,17 +250,11 @@ impl Watcher {
 
     /// Reports a pause of length `by` during which the caller's clock also stopped, such as a VM pause. It is
     /// discounted however short it was. Add `by` to all times passed afterwards.
-    #[doc(alias("VM pause", "stood_still"))]
+    #[doc(alias("VM pause"))]
     pub fn report_pause(&mut self, now: Time, by: Duration) {
         self.advance_time(now);
         self.now += by;
         self.skip(by);
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "TBD", note = "renamed to `report_pause`")]
-    pub fn stood_still(&mut self, now: Time, by: Duration) {
-        self.report_pause(now, by);
     }
 
     /// Returns a heartbeat to attach to a message that you send to `to` immediately. It replaces the next

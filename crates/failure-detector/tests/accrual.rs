@@ -3,7 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use quorate_failure_detector::{Aim, BootId, Config, Error, Method, Monitor, PhiAccrual, PhiConfig, Time};
+use quorate_failure_detector::algorithm::{Method, PhiConfig};
+use quorate_failure_detector::{Aim, BootId, Config, Error, Monitor, PhiAccrual, Time};
 
 const SECOND: Duration = Duration::from_secs(1);
 

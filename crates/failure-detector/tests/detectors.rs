@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_core::{Rng, Time};
-use quorate_failure_detector::{Beat, Detector, Method, Model, Phi, PhiConfig};
+use quorate_failure_detector::algorithm::{Beat, Detector, Method, Model, Phi, PhiConfig};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 

@@ -7,14 +7,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_core::{ClusterId, Liveness, NodeId, Time};
 use quorate_driver::handle::Stop;
-use quorate_failure_detector::{
-    Aim, Beat, Config, Detector, Error, Event, FailureDetector, Fixed, HEARTBEAT_PROTOCOL, Handle, Heartbeat,
-    Status, Trust,
-};
+use quorate_failure_detector::algorithm::{Beat, Detector, Fixed};
+use quorate_failure_detector::protocol::{HEARTBEAT_PROTOCOL, Heartbeat};
+use quorate_failure_detector::{Aim, Config, Error, Event, FailureDetector, Handle, Status, Trust};
 use quorate_test_support::transport::{Forward, Wrapper};
+use quorate_transport::memory::MemoryTransport;
 use quorate_transport::{
-    Body, Handler, Incoming, Lane, MemoryNetwork, MemoryTransport, Message, NodeIdentity, ProtocolId,
-    Transport,
+    Body, Handler, Incoming, Lane, MemoryNetwork, Message, NodeIdentity, ProtocolId, Transport,
 };
 
 const ONE: NodeId = NodeId::new(1);
@@ -91,7 +90,7 @@ async fn a_suspend_causes_no_suspicion() {
     // The machine is suspended for 599.7 s while the peer runs. By its stopped clock, the next heartbeat
     // comes 1.3 s after the last.
     wait(300).await;
-    one.stood_still(Duration::from_millis(599_700));
+    one.report_pause(Duration::from_millis(599_700));
     for seq in 4_601..=4_700 {
         wait(1_000).await;
         assert_eq!(one.status(TWO), Some(Status::Trusted), "before heartbeat {seq}");
@@ -122,7 +121,7 @@ async fn a_short_suspend_that_is_detected_late_causes_no_suspicion() {
         wait(1_000).await;
         hear(2_002);
         wait(told_after).await;
-        one.stood_still(Duration::from_millis(stop));
+        one.report_pause(Duration::from_millis(stop));
         wait(1_000 - told_after).await;
         for seq in 2_003..2_010 {
             assert_eq!(one.status(TWO), Some(Status::Trusted), "{stop} ms, before heartbeat {seq}");
@@ -145,7 +144,7 @@ async fn a_partition_counts_as_a_false_positive() {
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(one.is_suspected(TWO) && two.is_suspected(ONE));
     assert!(one.suspicion(TWO).is_some_and(|suspicion| suspicion > 2.0));
-    network.mend(ONE, TWO);
+    network.heal(ONE, TWO);
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(!one.is_suspected(TWO) && !two.is_suspected(ONE));
     let quality = one.quality(TWO).expect("it is watched");
@@ -315,10 +314,9 @@ async fn a_handle_implements_liveness() {
     assert_eq!(first(&[TWO, ONE], &one), Some(ONE));
 }
 
-#[cfg(feature = "trace")]
 #[tokio::test(start_paused = true)]
 async fn a_live_peer_is_recorded() {
-    use quorate_failure_detector::Method;
+    use quorate_failure_detector::algorithm::Method;
     use quorate_failure_detector::trace::Trace;
 
     let network = MemoryNetwork::new(ClusterId::new(1));
@@ -330,7 +328,7 @@ async fn a_live_peer_is_recorded() {
     tokio::time::sleep(Duration::from_secs(60)).await;
     network.isolate(TWO);
     tokio::time::sleep(Duration::from_secs(2)).await;
-    network.mend(ONE, TWO);
+    network.heal(ONE, TWO);
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert!(one.recording(TWO).is_some());
     let trace = one.stop_recording(TWO).expect("it was being recorded");

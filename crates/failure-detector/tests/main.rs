@@ -9,7 +9,6 @@ mod pauses;
 mod simulation;
 mod stalls;
 mod tail;
-#[cfg(feature = "trace")]
 mod traces;
 mod traffic;
 mod watcher;

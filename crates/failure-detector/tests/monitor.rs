@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use quorate_core::{BootId, Rng, Time};
-use quorate_failure_detector::{
-    Aim, Config, Error, Estimate, Heard, Heartbeat, Method, Monitor, PhiConfig, Place,
-};
+use quorate_failure_detector::algorithm::{Method, PhiConfig};
+use quorate_failure_detector::protocol::{Heard, Heartbeat, Place};
+use quorate_failure_detector::{Aim, Config, Error, Estimate, Monitor};
 
 const BOOT: BootId = BootId::new(1);
 const NEXT: BootId = BootId::new(2);
 
 fn config() -> Config {
-    Config::for_mistakes_per_hour(10.0).every(Duration::from_millis(100))
+    Config::for_false_positives_per_hour(10.0).every(Duration::from_millis(100))
 }
 
 fn ms(millis: u64) -> Time {
@@ -230,10 +230,10 @@ fn a_configuration_beyond_its_range_names_the_field() {
         other => panic!("{config:?} gave {other:?}"),
     };
     assert_eq!(named(Config { interval: Duration::ZERO, ..config() }), "interval");
-    assert_eq!(named(Config::for_mistakes_per_hour(f64::NAN)), "aim");
-    assert_eq!(named(Config::for_mistakes_per_hour(-1.0)), "aim");
-    assert_eq!(named(Config::for_mistakes_per_hour(3_601.0)), "aim");
-    assert_eq!(named(Config::for_mistakes_per_hour(2.0).every(Duration::from_secs(3_600))), "aim");
+    assert_eq!(named(Config::for_false_positives_per_hour(f64::NAN)), "aim");
+    assert_eq!(named(Config::for_false_positives_per_hour(-1.0)), "aim");
+    assert_eq!(named(Config::for_false_positives_per_hour(3_601.0)), "aim");
+    assert_eq!(named(Config::for_false_positives_per_hour(2.0).every(Duration::from_secs(3_600))), "aim");
     assert_eq!(named(Config::for_detection_within(Duration::ZERO)), "aim");
     assert_eq!(named(Config { first_wait: Duration::ZERO, ..config() }), "first_wait");
     assert_eq!(named(Config { detection_max: Duration::ZERO, ..config() }), "detection_max");
@@ -287,7 +287,7 @@ fn every_preset_is_valid_whatever_the_interval() {
         assert!(lease.first_wait >= time);
         let often = lease.every(Duration::from_millis(20));
         assert_eq!((often.validate(), often.detection_max), (Ok(()), time));
-        let rare = Config::for_mistakes_per_hour(1.0).every(time);
+        let rare = Config::for_false_positives_per_hour(1.0).every(time);
         assert_eq!(rare.validate(), Ok(()));
         assert!(rare.first_wait >= time * 3 && rare.detection_max >= time * 5);
     }
@@ -300,7 +300,7 @@ fn every_preset_is_valid_whatever_the_interval() {
 fn a_peer_that_beats_every_two_minutes_is_not_suspected_in_between() {
     let interval = Duration::from_secs(120);
     let adaptive = Config { aim: Aim::Level(Method::Adaptive, 3.0), ..Config::default() };
-    for config in [adaptive, Config::for_mistakes_per_hour(1.0)].map(|config| config.every(interval)) {
+    for config in [adaptive, Config::for_false_positives_per_hour(1.0)].map(|config| config.every(interval)) {
         let mut monitor = Monitor::new(&config, Time::ZERO).expect("the configuration is good");
         for beat in 1..=200 {
             monitor.heartbeat(Time::ZERO + interval * beat, BOOT, u64::from(beat));

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use quorate_core::{BootId, Core, NodeId, Rng, Time};
-use quorate_failure_detector::{Config, Event, Heartbeat, Input, Monitor, Output, Place, Watcher};
+use quorate_failure_detector::protocol::{Heartbeat, Input, Output, Place};
+use quorate_failure_detector::{Config, Event, Monitor, Watcher};
 
 const BOOT: BootId = BootId::new(1);
 const HOUR: u64 = 3_600_000;
@@ -44,7 +45,8 @@ fn watch(monitor: &mut Monitor, hours: u64) -> Vec<u64> {
 
 #[test]
 fn pauses_between_messages_are_learned_until_the_false_positive_target_is_met() {
-    let mut monitor = Monitor::new(&Config::for_mistakes_per_hour(2.0), Time::ZERO).expect("it is good");
+    let mut monitor =
+        Monitor::new(&Config::for_false_positives_per_hour(2.0), Time::ZERO).expect("it is good");
     let mistakes = watch(&mut monitor, 60);
     let late: u64 = mistakes[20..].iter().sum();
     assert!(late <= 40 * 3, "two an hour are allowed: {mistakes:?}");
@@ -64,7 +66,7 @@ struct Pair {
 impl Pair {
     fn new() -> Self {
         let watchers = [0, 1].map(|at| {
-            let config = Config::for_mistakes_per_hour(2.0);
+            let config = Config::for_false_positives_per_hour(2.0);
             let mut watcher = Watcher::new(node(at), config, Time::ZERO).expect("it is good");
             watcher.watch(Time::ZERO, node(1 - at)).expect("there is room");
             watcher
@@ -142,7 +144,6 @@ fn two_communicating_nodes_meet_the_false_positive_target_for_any_pause_length()
     }
 }
 
-#[cfg(feature = "trace")]
 #[test]
 fn a_recording_holds_the_pauses_amid_messages() {
     let config = Config::for_detection_within(Duration::from_secs(3)).every(Duration::from_secs(1));
@@ -151,6 +152,6 @@ fn a_recording_holds_the_pauses_amid_messages() {
     let mistakes: u64 = watch(&mut monitor, 20).iter().sum();
     assert!(mistakes > 150, "{mistakes}");
     let trace = monitor.stop_recording().expect("it was being recorded");
-    let replayed = trace.replay(quorate_failure_detector::Method::Fixed, 3.0).mistakes;
+    let replayed = trace.replay(quorate_failure_detector::algorithm::Method::Fixed, 3.0).mistakes;
     assert!(replayed * 10 >= mistakes * 9 && replayed <= mistakes, "{replayed} of {mistakes}");
 }

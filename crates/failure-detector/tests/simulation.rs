@@ -7,8 +7,10 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use quorate_core::{BootId, Core, Liveness, NodeId, Rng, Time};
-use quorate_failure_detector::{Config, Event as Opinion, Heartbeat, Input, Output, Watcher};
-use quorate_sim::{Action, Event, Faults, Node, Partition, PartitionKind, Run, Seeds, Violation, World};
+use quorate_failure_detector::protocol::{Heartbeat, Input, Output};
+use quorate_failure_detector::{Config, Event as Opinion, Watcher};
+use quorate_sim::links::{Partition, PartitionKind};
+use quorate_sim::{Action, Event, Faults, Node, Run, Seeds, Violation, World};
 
 struct Member {
     watcher: Watcher,
@@ -179,7 +181,9 @@ fn scenario(run: &mut Run, cluster: Cluster, outcome: &Mutex<Crashes>) -> Result
     let chat = run.swarm.pick("chat-ms", chats);
     let aims: &[_] = if is_large { &["detect-within", "mistakes"] } else { &["mistakes"] };
     let config = match run.swarm.pick("aim", aims) {
-        "mistakes" => Config { detection_max: within, ..Config::for_mistakes_per_hour(60.0).every(ms(500)) },
+        "mistakes" => {
+            Config { detection_max: within, ..Config::for_false_positives_per_hour(60.0).every(ms(500)) }
+        }
         _ => Config::for_detection_within(within),
     };
     let calm = if is_large { WARM_UP } else { config.interval * 400 };
@@ -229,7 +233,7 @@ fn scenario(run: &mut Run, cluster: Cluster, outcome: &Mutex<Crashes>) -> Result
                 let all: Vec<_> = world.nodes().collect();
                 partition = Some(world.cut(Partition::draw(PartitionKind::Halves, &all, &mut rng)));
             }
-            Step::Mend => partition.into_iter().for_each(|number| world.mend(number)),
+            Step::Mend => partition.into_iter().for_each(|number| world.heal_fault(number)),
             Step::Crash => world.crash(victim)?,
             Step::Check(node) => {
                 watchers += 1;
@@ -311,7 +315,9 @@ fn pauses(run: &mut Run) -> Result<(), Violation> {
     let within = ms(3_000);
     // With a higher false-positive target, losses alone would cause some suspicions.
     let config = match run.swarm.pick("aim", &["detect-within", "mistakes"]) {
-        "mistakes" => Config { detection_max: within, ..Config::for_mistakes_per_hour(1.0).every(ms(500)) },
+        "mistakes" => {
+            Config { detection_max: within, ..Config::for_false_positives_per_hour(1.0).every(ms(500)) }
+        }
         _ => Config::for_detection_within(within),
     };
     let chat = run.swarm.pick("chat-ms", &[u64::MAX, 150]);

@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use quorate_core::{BootId, Core, Liveness, NodeId, Rng, Time};
-use quorate_failure_detector::{Config, Event, Heartbeat, Input, Output, Watcher};
+use quorate_failure_detector::protocol::{Heartbeat, Input, Output};
+use quorate_failure_detector::{Config, Event, Watcher};
 
 const PEER: NodeId = NodeId::new(2);
 const BEATS: u64 = 4_000;
@@ -192,7 +193,7 @@ fn heartbeats_count_but_are_not_sampled_while_the_clock_catches_up() {
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn quality_counts_only_reported_suspicions() {
     let interval = Duration::from_millis(100);
-    let config = Config::for_mistakes_per_hour(100.0).every(interval);
+    let config = Config::for_false_positives_per_hour(100.0).every(interval);
     let (mut rng, mut told, mut unseen) = (Rng::from_seed(4), 0, 0);
     let mut watcher = Watcher::new(NodeId::new(1), config, Time::ZERO).expect("it is good");
     watcher.watch(Time::ZERO, PEER).expect("there is room");

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use quorate_core::{BootId, Time};
+use quorate_failure_detector::algorithm::{Beat, Method};
+use quorate_failure_detector::protocol::{Heartbeat, Place};
 use quorate_failure_detector::trace::{Kind, Panel, Trace, TraceProblem, calibrate, svg};
-use quorate_failure_detector::{Beat, Config, Estimate, Heartbeat, Method, Monitor, Place};
+use quorate_failure_detector::{Config, Estimate, Monitor};
 
 #[test]
 fn the_same_seed_generates_the_same_trace() {
@@ -146,7 +148,7 @@ fn a_live_peer_is_recorded_as_its_monitor_saw_it() {
 
 #[test]
 fn a_recording_keeps_the_newest_heartbeats_and_a_short_one_can_be_scored() {
-    let config = Config::for_mistakes_per_hour(1.0).every(Duration::from_millis(100));
+    let config = Config::for_false_positives_per_hour(1.0).every(Duration::from_millis(100));
     let mut monitor = Monitor::new(&config, Time::ZERO).expect("the configuration is good");
     monitor.record(0);
     assert_eq!(monitor.recording().map(|trace| trace.beats().len()), Some(0));
@@ -261,7 +263,7 @@ fn adaptive_is_near_its_false_positive_target() {
 #[test]
 fn adaptive_does_not_keep_a_long_timeout_after_one_pause() {
     for rate in [1.0, 10.0, 100.0] {
-        let config = Config::for_mistakes_per_hour(rate).every(Duration::from_millis(100));
+        let config = Config::for_false_positives_per_hour(rate).every(Duration::from_millis(100));
         let mut monitor = Monitor::new(&config, Time::ZERO).expect("the configuration is good");
         let trace = Kind::Shift.generate(100, 201_000);
         let (before, after) = trace.beats().split_at(200_000);

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_core::{BootId, Core, Liveness, NodeId, Rng, Time};
-use quorate_failure_detector::{Config, Event, Heartbeat, Input, Output, Place, Status, Trust, Watcher};
+use quorate_failure_detector::protocol::{Heartbeat, Input, Output, Place};
+use quorate_failure_detector::{Config, Event, Status, Trust, Watcher};
 
 /// Two nodes that watch each other over a link with a delay, and messages beside the heartbeats.
 struct Pair {
@@ -115,7 +116,7 @@ fn within() -> Config {
 
 #[test]
 fn messages_suppress_heartbeats_without_causing_suspicion() {
-    for config in [within(), Config::for_mistakes_per_hour(10.0)] {
+    for config in [within(), Config::for_false_positives_per_hour(10.0)] {
         let mut pair = Pair::new(&config, [true; 2], 1);
         pair.run(Time::ZERO + ms(400_000));
         let sent = pair.chat(ms(200), ms(1_600_000));
@@ -234,7 +235,7 @@ fn pass(watcher: &mut Watcher, until: u64) -> Option<Heartbeat> {
 #[test]
 fn a_restarted_peers_messages_count_only_after_a_new_warm_up() {
     let (boot, next) = (BootId::new(7), BootId::new(8));
-    let mut watcher = heard(&Config::for_mistakes_per_hour(10.0), 400, boot);
+    let mut watcher = heard(&Config::for_false_positives_per_hour(10.0), 400, boot);
     let counts = |said: Option<Heartbeat>| said.map(|heartbeat| heartbeat.counts);
     assert_eq!(counts(hear(&mut watcher, 401..=401, 0, boot)), Some(true));
     assert_eq!(counts(hear(&mut watcher, 402..=690, 401, next)), Some(false), "its detector began anew");

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_core::{BootId, Core, Liveness, NodeId, Time};
-use quorate_failure_detector::{
-    Aim, Config, Error, Event, Heartbeat, Input, Method, Monitor, Output, Status, Trust, Watcher,
-};
+use quorate_failure_detector::algorithm::Method;
+use quorate_failure_detector::protocol::{Heartbeat, Input, Output};
+use quorate_failure_detector::{Aim, Config, Error, Event, Monitor, Status, Trust, Watcher};
 
 const ME: NodeId = NodeId::new(1);
 const PEER: NodeId = NodeId::new(2);
@@ -224,7 +224,7 @@ fn heartbeats_of_unwatched_peers_are_ignored() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_short_stall_at_a_short_interval_suspects_nobody() {
-    let config = Config::for_mistakes_per_hour(1.0).every(Duration::from_millis(100));
+    let config = Config::for_false_positives_per_hour(1.0).every(Duration::from_millis(100));
     assert_eq!(config.local_pause, Duration::from_millis(50));
     // A configured pause threshold is capped at half an interval.
     for config in [config.clone(), Config { local_pause: Duration::from_millis(250), ..config }] {
@@ -280,7 +280,7 @@ fn sequence_numbers_encode_their_run() {
 
 #[test]
 fn a_deadline_many_wheel_revolutions_ahead_fires_on_time() {
-    let config = Config::for_mistakes_per_hour(1.0).every(Duration::from_millis(1));
+    let config = Config::for_false_positives_per_hour(1.0).every(Duration::from_millis(1));
     let mut watcher = Watcher::new(ME, config, Time::ZERO).expect("the configuration is good");
     for node in 2..100 {
         // All deadlines are in one slot of the wheel, at different times.
@@ -310,7 +310,7 @@ proptest! {
     ) {
         let interval = Duration::from_millis(100);
         let config = match adaptive {
-            true => Config::for_mistakes_per_hour(1_000.0).every(interval),
+            true => Config::for_false_positives_per_hour(1_000.0).every(interval),
             false => Config::for_detection_within(Duration::from_millis(700)).every(interval),
         };
         let mut watcher = Watcher::new(ME, config.clone(), Time::ZERO).expect("the configuration is good");

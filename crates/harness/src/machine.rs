@@ -10,7 +10,7 @@ use quorate_raft::client::{self, Queryable};
 use quorate_raft::state_machine::Command;
 use quorate_raft::state_machine::SnapshotWriter;
 use quorate_raft::{ApplyContext, StateMachine};
-use quorate_transport::{Codec, SelfDescribing};
+use quorate_transport::codec::{Codec, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

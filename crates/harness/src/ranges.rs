@@ -10,7 +10,7 @@ use quorate_raft::client::Queryable;
 use quorate_raft::state_machine::{Schema, Typed};
 use quorate_raft::{ApplyContext, SerdeStateMachine};
 use quorate_sharded::{Context, Shard, check_split};
-use quorate_transport::Codec;
+use quorate_transport::codec::Codec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -10,8 +10,9 @@ use futures_util::{StreamExt, stream};
 use quorate_core::{HasOutcome, NodeId, Outcome};
 use quorate_raft::Node;
 use quorate_sim::driver::Boot;
+use quorate_transport::codec::Codec;
 use quorate_transport::{
-    Body, Codec, Handler, Incoming, Message, NodeIdentity, ProtocolId, Status, StatusCode, Transport,
+    Body, Handler, Incoming, Message, NodeIdentity, ProtocolId, Status, StatusCode, Transport,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};

@@ -67,8 +67,8 @@ async fn a_sequential_reader_leaves_a_member_that_is_cut_off() {
         kv.get("a").await.unwrap();
         sleep(SECOND).await;
     }
-    let mut cut = quorate_transport::Faults::default();
-    cut.cut = quorate_transport::Cut::Both;
+    let mut cut = quorate_transport::faulty::Faults::default();
+    cut.cut = quorate_transport::faulty::Cut::Both;
     (1..=3u64).for_each(|peer| cluster.transports[&leader].set_peer(peer.into(), cut));
     sleep(3 * SECOND).await;
     cluster.members[&(leader % 3 + 1)].put("a", "").await.unwrap();
@@ -86,8 +86,8 @@ async fn many_watches_are_served_at_once_by_followers() {
         watches.extend(join_all((0..400u16).map(|key| kv.watch(key.to_be_bytes()))).await);
     }
     sleep(8 * SECOND).await;
-    let mut cut = quorate_transport::Faults::default();
-    cut.cut = quorate_transport::Cut::Both;
+    let mut cut = quorate_transport::faulty::Faults::default();
+    cut.cut = quorate_transport::faulty::Cut::Both;
     (100..106u64).for_each(|client| cluster.transports[&leader].set_peer(client.into(), cut));
     for keys in Vec::from_iter(0..400u16).chunks(100) {
         let txn = keys.iter().fold(Txn::new(), |txn, key| txn.then(Op::put(key.to_be_bytes(), "")));

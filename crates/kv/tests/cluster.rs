@@ -111,7 +111,7 @@ impl KvCluster {
     }
 
     pub(crate) fn heal(&self) {
-        self.network.mend_all();
+        self.network.heal_all();
         self.transports.values().for_each(|transport| transport.set(Faults::default()));
     }
 

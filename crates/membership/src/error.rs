@@ -2,7 +2,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{HasOutcome, NodeId, Outcome};
-use quorate_transport::{AddressError, CallError, RegisterError};
+use quorate_transport::CallError;
+use quorate_transport::error::{AddressError, RegisterError};
 
 use crate::METADATA_MAX;
 use crate::swim::DecodeError;

@@ -10,9 +10,8 @@ use futures_util::future::{join, join_all};
 use quorate_core::NodeId;
 use quorate_driver::handle::{Observer, Publisher};
 use quorate_driver::{Builder, Context, Driver, Host, Inbox, StopReason};
-use quorate_transport::{
-    AddressError, CallError, PeerEvent, PeerEvents, Reason, Refusal, SendError, Transport,
-};
+use quorate_transport::error::{AddressError, Reason, Refusal};
+use quorate_transport::{CallError, PeerEvent, PeerEvents, SendError, Transport};
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use quorate_driver::Inbox;
 use quorate_driver::network::Network;
+use quorate_transport::error::RegisterError;
 use quorate_transport::{
-    Incoming, Lane, Message, NodeIdentity, ProtocolId, RegisterError, SendError, Status, StatusCode,
-    Transport,
+    Incoming, Lane, Message, NodeIdentity, ProtocolId, SendError, Status, StatusCode, Transport,
 };
 use tokio::sync::oneshot;
 

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use quorate_core::NodeId;
 use quorate_driver::handle::Unhealthy;
-use quorate_transport::{AddressError, Refusal};
+use quorate_transport::error::{AddressError, Refusal};
 
 use crate::{Event, Members, SeedError};
 

@@ -8,7 +8,8 @@ use quorate_membership::swim::Packet;
 use quorate_membership::{
     Config, Error, Event, Handle, Liveness, METADATA_MAX, Membership, NodeId, Outcome, PROTOCOL, SeedError,
 };
-use quorate_transport::{CallError, ClusterId, MemoryConfig, MemoryNetwork, Message, StatusCode, Transport};
+use quorate_transport::memory::MemoryConfig;
+use quorate_transport::{CallError, ClusterId, MemoryNetwork, Message, StatusCode, Transport};
 use tokio::time::{sleep, timeout};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
@@ -134,7 +135,7 @@ async fn suspect_refutes() {
     let mut events = nodes[0].events();
     network.isolate(4.into());
     assert!(matches!(events.next().await, Some(Event::Suspected(member)) if member.id().get() == 4));
-    network.mend_all();
+    network.heal_all();
     let events: Vec<_> = events.take_until(sleep(60 * SECOND)).collect().await;
     assert!(events.iter().any(|event| matches!(event, Event::Recovered(member) if member.id().get() == 4)));
     assert!(!events.iter().any(|event| matches!(event, Event::Failed(_))), "{events:?}");
@@ -149,7 +150,7 @@ async fn partition_heals_without_removing_a_neighbour() {
     converge(&nodes[..4], 120 * SECOND).await;
     converge(&nodes[4..], 120 * SECOND).await;
     let events = nodes[0].events();
-    network.mend_all();
+    network.heal_all();
     converge(&nodes, 40 * SECOND).await;
     let events: Vec<_> = events.take_until(sleep(60 * SECOND)).collect().await;
     assert!(!events.iter().any(|event| matches!(event, Event::Failed(_))), "{events:?}");
@@ -165,7 +166,7 @@ async fn partition_that_outlasts_the_tombstones_heals_through_the_seed() {
     (1..=2).for_each(|a| (3..=4).for_each(|b| network.cut(a.into(), b.into())));
     sleep(400 * SECOND).await;
     assert!(nodes[0].members().len() == 2 && !nodes[0].is_suspected(3.into()), "node 3 is forgotten");
-    network.mend_all();
+    network.heal_all();
     converge(&nodes, 40 * SECOND).await;
 }
 

@@ -83,7 +83,7 @@ async fn each_key_has_one_owner_and_keeps_the_other_metadata() {
     network.isolate(nodes[0].id());
     b.set("3").unwrap();
     assert!(matches!(nodes[0].flush().await, Err(Error::Unacknowledged)));
-    network.mend_all();
+    network.heal_all();
     sleep(5 * SECOND).await;
     converge(&nodes, SECOND).await;
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use quorate_membership::swim::Input;
 use quorate_membership::{Config, Liveness};
-use quorate_sim::{Faults, NodeId, Partition, PartitionKind, Rng, Run, Seeds, Time, Violation, World};
+use quorate_sim::links::{Partition, PartitionKind};
+use quorate_sim::{Faults, NodeId, Rng, Run, Seeds, Time, Violation, World};
 
 use self::process::{Bug, Process};
 

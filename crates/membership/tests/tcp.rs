@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use quorate_membership::{Config, Error, Event, Handle, Membership, NodeId, SeedError};
-use quorate_net::{ClusterId, Connector, Endpoint, Stream, Tcp};
-use quorate_transport::{AddressError, Refusal};
+use quorate_net::connection::{Connector, Stream};
+use quorate_net::{ClusterId, Endpoint, Tcp};
+use quorate_transport::error::{AddressError, Refusal};
 use tokio::time::{sleep, timeout};
 
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -8,9 +8,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 
+use crate::Message;
 use crate::error::{Error, Result, ensure, group_label};
-use crate::settings::{DURATION_MAX, within};
-use crate::{GroupConfig, Message, TopicConfig};
+use crate::settings::{DURATION_MAX, GroupConfig, TopicConfig, within};
 
 /// Stores topics and tracks what each consumer group has acknowledged.
 ///
@@ -20,8 +20,7 @@ use crate::{GroupConfig, Message, TopicConfig};
 /// Calls on a missing topic or group fail with [`Error::NotFound`]. A cancelled call may still take effect.
 /// The `conformance` feature has a test suite for implementations.
 ///
-/// The provided methods are optional. Unless their docs say otherwise, they fail with [`Error::Unsupported`].
-/// A broker that wraps another should forward them too.
+/// A broker that wraps another should forward the provided methods too.
 #[async_trait]
 pub trait Broker: Send + Sync + 'static {
     /// Creates a topic or updates its settings.
@@ -53,64 +52,39 @@ pub trait Broker: Send + Sync + 'static {
     async fn stats(&self, topic: &str, group: &str) -> Result<Stats>;
 
     /// Reads a topic's stored settings.
-    async fn topic_config(&self, _topic: &str) -> Result<TopicConfig> {
-        Err(Error::Unsupported { operation: "topic_config" })
-    }
+    async fn topic_config(&self, topic: &str) -> Result<TopicConfig>;
 
     /// Reads a group's stored settings. `start` may have been resolved to a sequence number.
-    async fn group_config(&self, _topic: &str, _group: &str) -> Result<GroupConfig> {
-        Err(Error::Unsupported { operation: "group_config" })
-    }
+    async fn group_config(&self, topic: &str, group: &str) -> Result<GroupConfig>;
 
     /// Creates a topic if it is missing, and returns its stored settings. It never changes an existing topic.
     ///
-    /// By default it calls [`topic_config`](Self::topic_config) and then `create_topic`, which can overwrite
-    /// a concurrent creation. Override it with an atomic step.
-    async fn ensure_topic(&self, topic: &str, config: &TopicConfig) -> Result<TopicConfig> {
-        match self.topic_config(topic).await {
-            Err(Error::NotFound { .. }) => self.create_topic(topic, config).await.map(|()| config.clone()),
-            stored => stored,
-        }
-    }
+    /// It must be one atomic step, or it could overwrite the settings of a concurrent creation.
+    async fn ensure_topic(&self, topic: &str, config: &TopicConfig) -> Result<TopicConfig>;
 
     /// Like [`ensure_topic`](Self::ensure_topic), for a group.
-    async fn ensure_group(&self, topic: &str, group: &str, config: &GroupConfig) -> Result<GroupConfig> {
-        match self.group_config(topic, group).await {
-            Err(Error::NotFound { .. }) => {
-                self.create_group(topic, group, config).await.map(|()| config.clone())
-            }
-            stored => stored,
-        }
-    }
+    async fn ensure_group(&self, topic: &str, group: &str, config: &GroupConfig) -> Result<GroupConfig>;
 
     /// Stores a message now, and hides it from consumers until it is due. See [`Due::delay`].
     ///
     /// It is deduplicated now, and counts towards the topic's limits and the groups' lag. The wait uses up no
     /// attempt, does not count towards `pending_max`, and holds no other message back.
-    async fn publish_delayed(&self, _topic: &str, _message: Message, _due: Due) -> Result<Published> {
-        Err(Error::Unsupported { operation: "publish_delayed" })
-    }
+    async fn publish_delayed(&self, topic: &str, message: Message, due: Due) -> Result<Published>;
 
     /// Lists up to `max` messages that a group has yet to acknowledge and whose sequence number is above
     /// `after`, oldest first. It leases nothing. A page may be short, but is empty only at the end.
     ///
     /// `attempt` is the number of deliveries so far, or 0 if the broker cannot tell. Under
-    /// [`Retention::Limits`](crate::Retention::Limits), the list may include messages that were acknowledged
+    /// [`Retention::Limits`](crate::settings::Retention::Limits), the list may include messages that were acknowledged
     /// before an older one.
-    async fn list(&self, _topic: &str, _group: &str, _after: u64, _max: usize) -> Result<Vec<Message>> {
-        Err(Error::Unsupported { operation: "list" })
-    }
+    async fn list(&self, topic: &str, group: &str, after: u64, max: usize) -> Result<Vec<Message>>;
 
     /// The longest time that one of a group's unacknowledged messages has been due, or `None` if none is due.
-    async fn oldest_age(&self, _topic: &str, _group: &str) -> Result<Option<Duration>> {
-        Err(Error::Unsupported { operation: "oldest_age" })
-    }
+    async fn oldest_age(&self, topic: &str, group: &str) -> Result<Option<Duration>>;
 
     /// Discards all messages that a group has yet to acknowledge, and returns their number. Dead letters,
     /// other groups and `Stats::dropped` are not affected.
-    async fn purge(&self, _topic: &str, _group: &str) -> Result<u64> {
-        Err(Error::Unsupported { operation: "purge" })
-    }
+    async fn purge(&self, topic: &str, group: &str) -> Result<u64>;
 
     /// Resolves the dead letters that a group has now, oldest first, and returns their number. It stops at
     /// the first error. By default it calls [`resolve`](Self::resolve) for each.

@@ -52,7 +52,7 @@ impl<T: Payload> Consumer<T> {
     /// it if you deploy by rolling upgrades.** By default such a message becomes a dead letter at once.
     ///
     /// The message is delivered again after `delay`, which uses an attempt. So choose a delay that lets the
-    /// group's [`deliveries_max`](crate::GroupConfig::deliveries_max) outlast a deployment. Meanwhile its key
+    /// group's [`deliveries_max`](crate::settings::GroupConfig::deliveries_max) outlast a deployment. Meanwhile its key
     /// waits in an ordered group.
     pub fn retry_undecodable(mut self, delay: Duration) -> Self {
         self.group.undecodable_delay = Some(delay);

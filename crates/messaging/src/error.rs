@@ -98,7 +98,7 @@ pub enum Error {
     #[error("the broker refused the request: {0}")]
     Refused(#[source] Arc<dyn std::error::Error + Send + Sync>),
 
-    /// The broker does not implement an optional method of [`Broker`](crate::Broker).
+    /// The broker cannot carry out this operation.
     #[error("this broker does not support `{operation}`; nothing was changed")]
     Unsupported {
         /// The method of the trait.

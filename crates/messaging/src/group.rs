@@ -2,15 +2,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::broker::{Resolution, Session};
+use crate::broker::{DeadLetter, Resolution, Session, Stats};
 use crate::error::Result;
-use crate::{
-    Broker, Consumer, DeadLetter, GroupConfig, Message, Payload, Schema, Stats, Topic, Worker, telemetry,
-};
+use crate::settings::GroupConfig;
+use crate::{Broker, Consumer, Message, Payload, Schema, Topic, Worker, telemetry};
 
 /// A durable consumer group: a position in a [`Topic`], shared by any number of consumers. Clones are cheap.
 ///
-/// A group lasts until it is [deleted](Self::delete). Under [`Overflow::Reject`](crate::Overflow::Reject), an
+/// A group lasts until it is [deleted](Self::delete). Under [`Overflow::Reject`](crate::settings::Overflow::Reject), an
 /// abandoned group eventually fills its topic.
 #[derive(Debug)]
 #[doc(alias("subscription", "consumer group"))]

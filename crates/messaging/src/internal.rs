@@ -5,11 +5,13 @@ use futures_util::future::BoxFuture;
 use tokio::task::{AbortHandle, JoinError};
 use tracing::Instrument;
 
+use crate::broker::DeadLetter;
 use crate::error::Result;
 pub use crate::json::{decode_json, encode_json};
+use crate::settings::{GroupConfig, TopicConfig};
 use crate::stored::{StoredGroup, StoredTopic};
 pub use crate::worker::current::{current_receipt, handler_time_left, note_acknowledgement};
-use crate::{DeadLetter, Error, GroupConfig, TopicConfig, error, subject};
+use crate::{Error, error, subject};
 
 pub fn check_name(field: &'static str, name: &str) -> Result<()> {
     subject::check_name(field, name)

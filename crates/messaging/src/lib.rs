@@ -64,13 +64,3 @@ pub use quorate_core::{Outcome, Schema};
 pub use quorate_driver::Handle;
 pub use topic::Topic;
 pub use worker::{Failure, Worker};
-
-// Paths of earlier releases.
-#[cfg(feature = "jetstream")]
-#[doc(hidden)]
-pub use jetstream::JetStreamConfig;
-#[doc(hidden)]
-pub use {
-    broker::{DeadLetter, Published, Stats},
-    settings::{GroupConfig, Order, Overflow, Retention, Start, TopicConfig},
-};

@@ -19,14 +19,14 @@ use crate::subject::check_subject;
 pub struct Message<T = Bytes> {
     /// The content.
     pub body: T,
-    /// What [filters](crate::GroupConfig::filter) match: up to 16 tokens joined by dots, such as
+    /// What [filters](crate::settings::GroupConfig::filter) match: up to 16 tokens joined by dots, such as
     /// `orders.eu.created`, in at most 255 bytes. Tokens contain no whitespace, `*` or `>`. Default:
     /// `message`.
     pub subject: String,
-    /// The deduplication ID, 1 to 1,024 bytes. See [`dedup_window`](crate::TopicConfig::dedup_window).
+    /// The deduplication ID, 1 to 1,024 bytes. See [`dedup_window`](crate::settings::TopicConfig::dedup_window).
     #[doc(alias = "idempotency key")]
     pub id: Option<String>,
-    /// The ordering key, 1 to 1,024 bytes. See [`Order::PerKey`](crate::Order::PerKey).
+    /// The ordering key, 1 to 1,024 bytes. See [`Order::PerKey`](crate::settings::Order::PerKey).
     pub key: Option<String>,
     /// Application metadata, such as a trace context: up to 64 entries and 8 KiB.
     pub headers: BTreeMap<String, String>,
@@ -126,7 +126,7 @@ impl Message {
     ///
     /// # Errors
     /// [`Error::BadSubject`], [`Error::Invalid`] or [`Error::TooLarge`].
-    pub fn validate(&self, config: &crate::TopicConfig) -> Result<()> {
+    pub fn validate(&self, config: &crate::settings::TopicConfig) -> Result<()> {
         check_subject(&self.subject)?;
         for (field, text) in [("id", &self.id), ("key", &self.key)] {
             let length = text.as_ref().map_or(1, String::len);

@@ -1,10 +1,10 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use crate::broker::Published;
 use crate::error::{Error, Result};
-use crate::{
-    Broker, Consumer, Group, GroupConfig, Message, Payload, Published, Retention, Topic, TopicConfig, Worker,
-};
+use crate::settings::{GroupConfig, Retention, TopicConfig};
+use crate::{Broker, Consumer, Group, Message, Payload, Topic, Worker};
 
 /// A work queue: each message goes to one consumer at a time, until one acknowledges it. Clones are cheap.
 ///
@@ -53,24 +53,11 @@ impl<T: Payload> Queue<T> {
     /// therefore start before the workers that choose the [`order`](GroupConfig::order).
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a bad name, [`Error::Conflict`] if it belongs to a topic, or
-    /// [`Error::Unsupported`] if the broker cannot read settings.
+    /// [`Error::Invalid`] for a bad name, or [`Error::Conflict`] if it belongs to a topic.
     #[doc(alias("open_existing", "get_or_create"))]
     pub async fn attach(broker: Arc<dyn Broker>, name: &str) -> Result<Self> {
         let storage = TopicConfig { retention: Retention::UntilAcked, ..TopicConfig::default() };
         Ok(Self { group: Group::lazy(Topic::attach_or_create(broker, name, storage).await?, GROUP) })
-    }
-
-    /// Creates or opens a queue, and **resets** it to the default settings.
-    ///
-    /// Superseded by [`attach`](Self::attach), which keeps the settings that another service has chosen. The
-    /// service that owns them uses [`open_with`](Self::open_with).
-    ///
-    /// # Errors
-    /// As [`open_with`](Self::open_with).
-    #[deprecated(since = "TBD", note = "use `attach`, or `open_with` to set the settings")]
-    pub async fn open(broker: Arc<dyn Broker>, name: &str) -> Result<Self> {
-        Self::open_with(broker, name, TopicConfig::default(), GroupConfig::default()).await
     }
 
     /// Creates or opens a queue, and gives it these settings. Running workers follow them from their next
@@ -96,11 +83,10 @@ impl<T: Payload> Queue<T> {
                 match broker.group_config(name, GROUP).await {
                     Ok(stored) => delivery.check_update(&stored, name, GROUP)?,
                     Err(Error::NotFound { .. }) => broker.create_group(name, GROUP, &delivery).await?,
-                    Err(Error::Unsupported { .. }) => {}
                     Err(error) => return Err(error),
                 }
             }
-            Err(Error::NotFound { .. } | Error::Unsupported { .. }) => {}
+            Err(Error::NotFound { .. }) => {}
             Err(error) => return Err(error),
         }
         let topic = Topic::open_with(broker, name, storage).await?;

@@ -37,7 +37,7 @@ pub struct TopicConfig {
     /// The most bytes to keep, by [`Message::size`](crate::Message::size): at least 1. Default: 1 GiB.
     pub bytes_max: u64,
     /// The age at which a message is removed, **even if it is unacknowledged**: 100 ms to 10 years. Such
-    /// losses are counted in [`Stats::dropped`](crate::Stats::dropped). Default: `None`.
+    /// losses are counted in [`Stats::dropped`](crate::broker::Stats::dropped). Default: `None`.
     pub age_max: Option<Duration>,
     /// What a publish does at a size limit if a group still needs the oldest message. Default: `Reject`.
     pub overflow: Overflow,
@@ -67,9 +67,9 @@ pub enum Retention {
 #[non_exhaustive]
 #[doc(alias("backpressure", "slow consumer"))]
 pub enum Overflow {
-    /// The publisher gets [`Error::Full`], counted in [`Stats::rejected`](crate::Stats::rejected).
+    /// The publisher gets [`Error::Full`], counted in [`Stats::rejected`](crate::broker::Stats::rejected).
     Reject,
-    /// The slow group loses its oldest messages, counted in [`Stats::dropped`](crate::Stats::dropped).
+    /// The slow group loses its oldest messages, counted in [`Stats::dropped`](crate::broker::Stats::dropped).
     DropOldest,
 }
 

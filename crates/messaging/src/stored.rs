@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{GroupConfig, Order, Overflow, Retention, Start, TopicConfig};
+use crate::settings::{GroupConfig, Order, Overflow, Retention, Start, TopicConfig};
 
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]

@@ -1,7 +1,7 @@
 //! Metrics. Without the `metrics` feature, nothing is recorded.
 #![cfg_attr(not(feature = "metrics"), expect(unused_variables))]
 
-use crate::Stats;
+use crate::broker::Stats;
 
 pub(crate) fn record_stats(topic: &str, group: &str, stats: &Stats) {
     #[cfg(feature = "metrics")]

@@ -3,9 +3,10 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use crate::broker::{Availability, Due};
+use crate::broker::{Availability, Due, Published};
 use crate::error::{Error, Result};
-use crate::{Broker, Group, GroupConfig, Message, Payload, Published, TopicConfig};
+use crate::settings::{GroupConfig, TopicConfig};
+use crate::{Broker, Group, Message, Payload};
 
 /// Publish/subscribe: a log of messages that each [`Group`] reads at its own pace. Clones are cheap.
 ///
@@ -38,7 +39,7 @@ impl<T: Payload> Topic<T> {
     /// Opens a topic and keeps its settings. A missing topic is created with the default ones.
     ///
     /// # Errors
-    /// As [`open_with`](Self::open_with), or [`Error::Unsupported`] if the broker cannot read settings.
+    /// As [`open_with`](Self::open_with).
     #[doc(alias("open_existing", "get_or_create"))]
     pub async fn attach(broker: Arc<dyn Broker>, name: &str) -> Result<Self> {
         Self::attach_or_create(broker, name, TopicConfig::default()).await
@@ -51,18 +52,6 @@ impl<T: Payload> Topic<T> {
     ) -> Result<Self> {
         config.check_update(&broker.ensure_topic(name, &config).await?, name)?;
         Ok(Self { broker, name: name.into(), body: PhantomData })
-    }
-
-    /// Creates or opens a topic, and **resets** it to the default settings.
-    ///
-    /// Superseded by [`attach`](Self::attach), which keeps the settings that another service has chosen. The
-    /// service that owns them uses [`open_with`](Self::open_with).
-    ///
-    /// # Errors
-    /// As [`open_with`](Self::open_with).
-    #[deprecated(since = "TBD", note = "use `attach`, or `open_with` to set the settings")]
-    pub async fn open(broker: Arc<dyn Broker>, name: &str) -> Result<Self> {
-        Self::open_with(broker, name, TopicConfig::default()).await
     }
 
     /// Creates or opens a topic, and gives it these settings.
@@ -93,7 +82,7 @@ impl<T: Payload> Topic<T> {
     ///
     /// # Errors
     /// As [`publish`](Self::publish). [`Error::Invalid`] if the message has a key, or if the delay exceeds 10
-    /// years or reaches `age_max`. [`Error::Unsupported`] if the broker has no delays.
+    /// years or reaches `age_max`.
     #[doc(alias("schedule", "delay"))]
     pub async fn publish_at(&self, message: Message<T>, time: SystemTime) -> Result<Published> {
         self.broker.publish_delayed(&self.name, encode(message)?, Due::At(time)).await
@@ -113,23 +102,11 @@ impl<T: Payload> Topic<T> {
     /// ones.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a bad name, or [`Error::Unsupported`] if the broker cannot read settings.
+    /// [`Error::Invalid`] for a bad name.
     #[doc(alias = "subscribe")]
     pub async fn attach_group(&self, name: &str) -> Result<Group<T>> {
         self.broker.ensure_group(&self.name, name, &GroupConfig::default()).await?;
         Ok(Group::new(self.clone(), name))
-    }
-
-    /// Creates or opens a durable consumer group, and **resets** it to the default settings.
-    ///
-    /// Superseded by [`attach_group`](Self::attach_group), which keeps the settings that another service has
-    /// chosen. The service that owns them uses [`group_with`](Self::group_with).
-    ///
-    /// # Errors
-    /// As [`group_with`](Self::group_with).
-    #[deprecated(since = "TBD", note = "use `attach_group`, or `group_with` to set the settings")]
-    pub async fn group(&self, name: &str) -> Result<Group<T>> {
-        self.group_with(name, GroupConfig::default()).await
     }
 
     /// Creates or opens a durable consumer group, and gives it these settings.

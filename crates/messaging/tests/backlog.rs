@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use quorate_messaging::{
-    Consumer, Embedded, Error, Group, GroupConfig, Message, Order, Queue, Raw, Topic, TopicConfig,
-};
+use quorate_messaging::settings::{GroupConfig, Order, TopicConfig};
+use quorate_messaging::{Consumer, Embedded, Error, Group, Message, Queue, Raw, Topic};
 use quorate_wal::SimulatedDisk;
 use tokio::time::sleep;
 
@@ -54,7 +53,7 @@ async fn delayed_message_does_not_fill_a_topic_and_survives_a_crash() {
     let (disk, config) = (SimulatedDisk::new(1), with(|config: &mut TopicConfig| config.messages_max = 5));
     let broker = open(&disk).await.unwrap();
     let topic = Topic::open_with(Arc::new(broker.clone()), "events", config).await.unwrap();
-    let mut consumer = topic.group("one").await.unwrap().consumer();
+    let mut consumer = topic.attach_group("one").await.unwrap().consumer();
     topic.publish_after(job(), 3600 * SECOND).await.unwrap();
     pass(&topic, &mut consumer, 20).await;
 
@@ -201,7 +200,7 @@ async fn idle_queues_do_not_slow_a_job() {
     for idle in [0, 1000] {
         let (broker, mut waiting) = (Embedded::memory(), tokio::task::JoinSet::new());
         for name in 0..idle {
-            let queue = Queue::<Raw>::open(Arc::new(broker.clone()), &name.to_string()).await.unwrap();
+            let queue = Queue::<Raw>::attach(Arc::new(broker.clone()), &name.to_string()).await.unwrap();
             waiting.spawn(async move { queue.consumer().receive().await });
         }
         let queue = jobs(&broker, GroupConfig::default()).await;

@@ -4,7 +4,7 @@ use quorate_messaging::conformance::Suite;
 use quorate_messaging::{Broker, Embedded};
 
 async fn assert_conforms(broker: impl Broker) {
-    let failures = Suite::prepare_revision(Arc::new(broker), 4).await.unwrap().run().await;
+    let failures = Suite::prepare(Arc::new(broker)).await.unwrap().run().await;
     assert!(failures.is_empty(), "{failures:#?}");
 }
 

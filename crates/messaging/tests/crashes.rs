@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_messaging::{
-    Bytes, Embedded, Error, Group, GroupConfig, Message, Order, Queue, Raw, Topic, TopicConfig,
-};
-use quorate_wal::{CrashFates, SimulatedDisk, Tear};
+use quorate_messaging::settings::{GroupConfig, Order, TopicConfig};
+use quorate_messaging::{Bytes, Embedded, Error, Group, Message, Queue, Raw, Topic};
+use quorate_wal::SimulatedDisk;
+use quorate_wal::simulated::{CrashFates, Tear};
 
 use crate::{open, ready, with};
 
@@ -166,7 +166,7 @@ async fn commit_cut_at_a_segment_boundary_neither_loses_nor_duplicates() {
     for padding in (2400..3050).step_by(24) {
         let base = SimulatedDisk::new(1);
         let broker = open(&base).await.unwrap();
-        let filler = Topic::open(Arc::new(broker.clone()), "filler").await.unwrap();
+        let filler = Topic::attach(Arc::new(broker.clone()), "filler").await.unwrap();
         for length in [3000, 3000, 3000, 3000, padding] {
             filler.publish(Message::new(Raw(vec![0; length].into()))).await.unwrap();
         }

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::Duration;
 
 use async_trait::async_trait;
-use quorate_messaging::broker::{Lease, Resolution, Session, Settlement};
+use quorate_messaging::broker::{DeadLetter, Due, Lease, Published, Resolution, Session, Settlement, Stats};
 use quorate_messaging::conformance::Suite;
-use quorate_messaging::{
-    Broker, DeadLetter, Embedded, Error, GroupConfig, Message, Outcome, Published, Queue, Stats, TopicConfig,
-};
+use quorate_messaging::settings::{GroupConfig, TopicConfig};
+use quorate_messaging::{Broker, Embedded, Error, Message, Outcome, Queue};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -76,6 +76,30 @@ impl Broker for Minimal<Embedded> {
     async fn stats(&self, topic: &str, group: &str) -> Result<Stats> {
         self.0.stats(topic, group).await
     }
+    async fn topic_config(&self, topic: &str) -> Result<TopicConfig> {
+        self.0.topic_config(topic).await
+    }
+    async fn group_config(&self, topic: &str, group: &str) -> Result<GroupConfig> {
+        self.0.group_config(topic, group).await
+    }
+    async fn ensure_topic(&self, topic: &str, config: &TopicConfig) -> Result<TopicConfig> {
+        self.0.ensure_topic(topic, config).await
+    }
+    async fn ensure_group(&self, topic: &str, group: &str, config: &GroupConfig) -> Result<GroupConfig> {
+        self.0.ensure_group(topic, group, config).await
+    }
+    async fn publish_delayed(&self, topic: &str, message: Message, due: Due) -> Result<Published> {
+        self.0.publish_delayed(topic, message, due).await
+    }
+    async fn list(&self, topic: &str, group: &str, after: u64, max: usize) -> Result<Vec<Message>> {
+        self.0.list(topic, group, after, max).await
+    }
+    async fn oldest_age(&self, topic: &str, group: &str) -> Result<Option<Duration>> {
+        self.0.oldest_age(topic, group).await
+    }
+    async fn purge(&self, topic: &str, group: &str) -> Result<u64> {
+        self.0.purge(topic, group).await
+    }
 }
 
 #[async_trait]
@@ -98,28 +122,20 @@ fn minimal(is_cut: bool) -> Arc<dyn Broker> {
 }
 
 async fn one_job(is_cut: bool) -> Queue<u32> {
-    let queue = Queue::open(minimal(is_cut), "jobs").await.unwrap();
+    let queue = Queue::attach(minimal(is_cut), "jobs").await.unwrap();
     queue.send(1).await.unwrap();
     queue
 }
 
 #[tokio::test(start_paused = true)]
-async fn required_methods_pass_the_first_revision_of_the_suite() {
+async fn required_methods_pass_the_suite() {
     let failures = Suite::prepare(minimal(false)).await.unwrap().run().await;
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn optional_methods_are_unsupported_but_bulk_replay_works() {
+async fn the_provided_bulk_replay_works() {
     let queue = one_job(false).await;
-    let results = [
-        Queue::<u32>::attach(minimal(false), "jobs").await.map(drop),
-        queue.publish_after(Message::new(2), SECOND).await.map(drop),
-        queue.group().peek().await.map(drop),
-        queue.group().oldest_age().await.map(drop),
-        queue.group().purge().await.map(drop),
-    ];
-    assert!(results.iter().all(|result| matches!(result, Err(Error::Unsupported { .. }))), "{results:?}");
     queue.consumer().receive().await.unwrap().dead_letter("bad").await.unwrap();
     assert_eq!(queue.group().replay_all().await.unwrap(), 1);
 }

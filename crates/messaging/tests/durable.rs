@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use proptest::prelude::*;
-use quorate_messaging::{
-    Broker, Embedded, Error, GroupConfig, Message, Order, Outcome, Raw, Topic, TopicConfig,
-};
+use quorate_messaging::settings::{GroupConfig, Order, TopicConfig};
+use quorate_messaging::{Broker, Embedded, Error, Message, Outcome, Raw, Topic};
 use quorate_wal::{Config, Log, SimulatedDisk};
 use tokio::time::sleep;
 
@@ -85,10 +84,11 @@ async fn group_positions_and_drop_counts_survive() {
     let disk = SimulatedDisk::new(1);
     let broker = open(&disk).await.unwrap();
     let config = with(|config: &mut TopicConfig| {
-        (config.messages_max, config.overflow) = (3, quorate_messaging::Overflow::DropOldest);
+        (config.messages_max, config.overflow) = (3, quorate_messaging::settings::Overflow::DropOldest);
     });
     let topic = Topic::open_with(Arc::new(broker.clone()), "events", config).await.unwrap();
-    let (group, deleted) = (topic.group("kept").await.unwrap(), topic.group("deleted").await.unwrap());
+    let (group, deleted) =
+        (topic.attach_group("kept").await.unwrap(), topic.attach_group("deleted").await.unwrap());
     for body in 1..=5 {
         topic.publish(Message::new(body)).await.unwrap();
     }
@@ -303,7 +303,7 @@ async fn damage_to_the_last_message_is_reported_after_an_idle_broker_crashes() {
     let [directory, crashed] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let open = |path: &std::path::Path| {
         let config = quorate_wal::Config::with_segment_bytes(16 << 10);
-        Embedded::with_disk(quorate_wal::Directory::open(path).unwrap(), config)
+        Embedded::with_disk(quorate_wal::disk::Directory::open(path).unwrap(), config)
     };
     let broker = open(directory.path()).await.unwrap();
     jobs(&broker, GroupConfig::default()).await.send("alice".to_owned()).await.unwrap();

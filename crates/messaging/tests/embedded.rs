@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt};
 use quorate_messaging::broker::Settlement;
-use quorate_messaging::{Broker, Embedded, Error, GroupConfig, Message, Order, Overflow, Queue, TopicConfig};
+use quorate_messaging::settings::{GroupConfig, Order, Overflow, TopicConfig};
+use quorate_messaging::{Broker, Embedded, Error, Message, Queue};
 use tokio::time::{Instant, sleep};
 
 use crate::{SECOND, jobs, ready, with};
@@ -165,7 +166,7 @@ async fn queue_refuses_settings_that_would_lose_messages() {
         Queue::<u32>::open_with(Arc::new(broker.clone()), "jobs", TopicConfig::default(), filtered).await;
     assert!(matches!(result, Err(Error::Invalid { field: "filter", .. })));
     let queue = jobs::<u32>(&broker, GroupConfig::default()).await;
-    assert!(matches!(queue.topic().group("second").await, Err(Error::Invalid { field: "group", .. })));
+    assert!(matches!(queue.topic().attach_group("second").await, Err(Error::Invalid { field: "group", .. })));
 }
 
 #[tokio::test(start_paused = true)]

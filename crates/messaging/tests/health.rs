@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use futures_util::FutureExt;
 use quorate_messaging::handle::{Checkable, Stop, WorkerEvent};
-use quorate_messaging::{Embedded, Error, Failure, GroupConfig, Handle, Queue};
+use quorate_messaging::settings::GroupConfig;
+use quorate_messaging::{Embedded, Error, Failure, Handle, Queue};
 use tokio::time::{Instant, sleep};
 
 use crate::custom::Link;
@@ -107,7 +108,7 @@ async fn worker_reports_each_result_and_stops_with_its_broker() {
 #[tokio::test(start_paused = true)]
 async fn worker_is_unhealthy_while_its_broker_is_unavailable() {
     let link = Arc::<Link>::default();
-    let queue = Queue::open(link.broker(), "jobs").await.unwrap();
+    let queue = Queue::attach(link.broker(), "jobs").await.unwrap();
     let worker = queue.worker().start(|_| async { Ok(()) }).unwrap();
     let mut events = worker.events();
     sleep(SECOND).await;

@@ -25,7 +25,8 @@ mod worker;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_messaging::{Consumer, Delivery, Embedded, GroupConfig, Payload, Queue, TopicConfig};
+use quorate_messaging::settings::{GroupConfig, TopicConfig};
+use quorate_messaging::{Consumer, Delivery, Embedded, Payload, Queue};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -53,7 +54,7 @@ async fn open(disk: &quorate_wal::SimulatedDisk) -> Result<Embedded, quorate_mes
 /// Cuts the power and opens the broker again.
 #[cfg(feature = "wal")]
 async fn crash(disk: &quorate_wal::SimulatedDisk, broker: Embedded) -> Embedded {
-    disk.crash(quorate_wal::CrashFates::LoseAll);
+    disk.crash(quorate_wal::simulated::CrashFates::LoseAll);
     let _ = broker.close().await;
     open(disk).await.unwrap()
 }

@@ -3,7 +3,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
-use quorate_messaging::{Embedded, GroupConfig};
+use quorate_messaging::Embedded;
+use quorate_messaging::settings::GroupConfig;
 
 use crate::{SECOND, jobs};
 

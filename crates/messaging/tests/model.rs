@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use quorate_core::Rng;
-use quorate_messaging::{
-    Delivery, Embedded, Error, Group, GroupConfig, Message, Order, Outcome, Queue, Raw, Topic, TopicConfig,
-};
-use quorate_wal::{CrashFates, SimulatedDisk};
+use quorate_messaging::settings::{GroupConfig, Order, TopicConfig};
+use quorate_messaging::{Delivery, Embedded, Error, Group, Message, Outcome, Queue, Raw, Topic};
+use quorate_wal::SimulatedDisk;
+use quorate_wal::simulated::CrashFates;
 use tokio::time::sleep;
 
 use crate::{SECOND, open, ready, with};

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use futures_util::future::try_join_all;
 use proptest::prelude::*;
 use quorate_messaging::salvage::{Loss, SalvageReport};
-use quorate_messaging::{Broker, Embedded, Error, GroupConfig, Message, Queue, Raw};
+use quorate_messaging::settings::GroupConfig;
+use quorate_messaging::{Broker, Embedded, Error, Message, Queue, Raw};
 use quorate_wal::{Config, SimulatedDisk};
 
 use crate::{SECOND, jobs, open, ready};

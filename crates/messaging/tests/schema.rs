@@ -3,7 +3,8 @@
 use std::cell::Cell;
 
 use proptest::prelude::*;
-use quorate_messaging::{Bytes, Embedded, GroupConfig, Payload, Schema};
+use quorate_messaging::settings::GroupConfig;
+use quorate_messaging::{Bytes, Embedded, Payload, Schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -1,7 +1,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
-use quorate_messaging::{BoxError, Embedded, Error, Failure, GroupConfig, Queue};
+use quorate_messaging::settings::GroupConfig;
+use quorate_messaging::{BoxError, Embedded, Error, Failure, Queue};
 use tokio::time::{Instant, sleep};
 
 use crate::{SECOND, jobs, ready, with};

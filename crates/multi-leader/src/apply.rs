@@ -1,7 +1,8 @@
 //! Applies one write, read or replicated record to a key.
 
 use bytes::Bytes;
-use quorate_clocks::{HybridStamp, VersionVector};
+use quorate_clocks::VersionVector;
+use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::NodeId;
 
 use super::conflicts::live;

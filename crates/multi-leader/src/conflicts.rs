@@ -57,7 +57,7 @@ pub enum Conflicts {
 }
 
 impl Conflicts {
-    /// Its number in [`Message::Pull`](super::Message::Pull).
+    /// Its number in [`Message::Pull`](crate::protocol::Message::Pull).
     pub(crate) const fn number(self) -> u8 {
         match self {
             Self::LastWriter => 0,

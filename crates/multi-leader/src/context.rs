@@ -2,7 +2,8 @@
 //! outbox.
 
 use bytes::{Bytes, BytesMut};
-use quorate_clocks::{Dot, HybridStamp, VersionVector};
+use quorate_clocks::hybrid::HybridStamp;
+use quorate_clocks::{Dot, VersionVector};
 use quorate_core::{BootId, NodeId, StoreId, Time};
 use quorate_storage::KeyspaceId;
 use quorate_storage::internal::clock::StampClock;

@@ -1,6 +1,6 @@
 //! The typed messages that the protocol logic sends and receives.
 //!
-//! The public [`Message`](super::Message) is frozen at wire format 1, so [`compat`] converts at the node's
+//! The public [`Message`](crate::protocol::Message) is frozen at wire format 1, so [`compat`] converts at the node's
 //! edge. To extend the protocol, add a [`Protocol`] version. A reply must use no later version than the pull
 //! that it answers.
 
@@ -43,7 +43,7 @@ pub(crate) struct Header {
     pub(crate) roster: Vec<(u64, u64)>,
 }
 
-/// [`Message`](super::Message) documents the fields that wire format 1 has too.
+/// [`Message`](crate::protocol::Message) documents the fields that wire format 1 has too.
 #[expect(clippy::large_enum_variant, reason = "an envelope is converted at once, or boxed")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Payload {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_clocks::{HybridStamp, VersionVector};
+use quorate_clocks::VersionVector;
+use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::{NodeId, StoreId, Time};
 use quorate_storage::internal::restored;
 use quorate_storage::io::{Finished, Urgency, Work};
@@ -13,7 +14,7 @@ use super::error::Error;
 use super::message::Message;
 use super::record::Version;
 
-/// An input to the sans-IO [`Node`](super::Node).
+/// An input to the sans-IO [`Node`](crate::protocol::Node).
 #[expect(clippy::large_enum_variant, reason = "inputs are handled at once, never queued here")]
 #[derive(Clone, Debug)]
 pub enum Input {
@@ -39,7 +40,7 @@ pub enum Input {
     },
 }
 
-/// An action that a [`Node`](super::Node) requests from its driver. Execute outputs in order.
+/// An action that a [`Node`](crate::protocol::Node) requests from its driver. Execute outputs in order.
 #[expect(clippy::large_enum_variant, reason = "few outputs are queued at a time")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {

@@ -62,7 +62,3 @@ pub use scope::Scope;
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use site::{MULTI_LEADER_PROTOCOL, Site};
 pub use status::{Lag, Status};
-
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use protocol::{Input, Message, Node, Output, Place, Record, Recovered, Reply, Request, RequestId};

@@ -120,7 +120,13 @@ impl Node {
 
     /// Starts a call of a [`Site`](super::Site).
     #[cfg(feature = "driver")]
-    pub(crate) fn call(&mut self, now: Time, id: super::RequestId, call: super::site::Call, deadline: Time) {
+    pub(crate) fn call(
+        &mut self,
+        now: Time,
+        id: crate::protocol::RequestId,
+        call: super::site::Call,
+        deadline: Time,
+    ) {
         use super::site::Call;
         match call {
             Call::Client(request) => self.handle(now, Input::Request { id, request }),
@@ -130,7 +136,7 @@ impl Node {
                 self.catch_ups.start(&mut self.cx, id, peer, deadline);
             }
             Call::Merge(peer) => {
-                let result = self.merge_with(peer).map(|()| super::Reply::Written);
+                let result = self.merge_with(peer).map(|()| crate::protocol::Reply::Written);
                 self.cx.reply(id, result);
             }
         }

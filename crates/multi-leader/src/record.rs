@@ -1,7 +1,8 @@
 //! A key's versions, and how two sites' records merge.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_clocks::{Dot, HybridStamp, VersionVector};
+use quorate_clocks::hybrid::HybridStamp;
+use quorate_clocks::{Dot, VersionVector};
 use quorate_core::StoreId;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::{Reader, ReaderExt};

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use quorate_clocks::HybridStamp;
+use quorate_clocks::hybrid::HybridStamp;
 
 use super::record::Version;
 

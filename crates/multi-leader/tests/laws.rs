@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_clocks::{Dot, HybridStamp, VersionVector};
+use quorate_clocks::hybrid::HybridStamp;
+use quorate_clocks::{Dot, VersionVector};
 use quorate_core::StoreId;
-use quorate_multi_leader::{Conflicts, Record, Scope, Version};
+use quorate_multi_leader::protocol::Record;
+use quorate_multi_leader::{Conflicts, Scope, Version};
 
 const SITES: usize = 4;
 

@@ -5,7 +5,8 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use quorate_core::{Checkable, InvalidConfig};
-use quorate_transport::{BODY_MAX_LEAST, ProtocolId};
+use quorate_transport::ProtocolId;
+use quorate_transport::backend::BODY_MAX_LEAST;
 
 use crate::error::StartError;
 
@@ -90,7 +91,7 @@ pub struct EndpointConfig {
     /// For distant peers, use the bandwidth-delay product. A slow receiver uses up to three times this much
     /// memory per stream.
     pub bulk_window: usize,
-    /// Send buffer of a [`BulkSink`](crate::BulkSink) in bytes. Default: 1 MiB.
+    /// Send buffer of a [`BulkSink`](crate::bulk::BulkSink) in bytes. Default: 1 MiB.
     pub bulk_buffer: usize,
     /// Maximum concurrent bulk streams per peer and direction. Further streams fail with `Full` at the sender
     /// or `Overloaded` at the receiver. Default: 16.
@@ -100,7 +101,7 @@ pub struct EndpointConfig {
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub bulk_idle_max: Duration,
     /// Maximum accepted connections. Each peer uses up to two, and a replacement shares its predecessor's
-    /// slot. Further handshakes fail with [`Refusal::Full`](quorate_transport::Refusal::Full). Default:
+    /// slot. Further handshakes fail with [`Refusal::Full`](quorate_transport::error::Refusal::Full). Default:
     /// 1,024.
     ///
     /// Clients cannot lock the cluster's nodes out. A peer whose address this node has is admitted above the
@@ -147,7 +148,7 @@ pub struct EndpointConfig {
     #[doc(alias = "idle_timeout")]
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub silence_max: Duration,
-    /// Maximum age of an [authenticated](crate::Stream::proven) connection. Renewal checks the certificates
+    /// Maximum age of an [authenticated](crate::stream::Stream::proven) connection. Renewal checks the certificates
     /// again. Default: 1 hour.
     ///
     /// Each connection is renewed at a random age between half and all of this value. The new connection

@@ -89,7 +89,7 @@ impl DnsResolver {
     /// Creates a resolver from the system's name servers and hosts file.
     ///
     /// The configuration is read once. To follow changes, create a new resolver or use
-    /// [`SystemResolver`](crate::SystemResolver).
+    /// [`SystemResolver`](crate::names::SystemResolver).
     ///
     /// # Errors
     ///

@@ -15,9 +15,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId};
 use quorate_driver::handle::Stop;
+use quorate_transport::error::{AddressError, Reason, RegisterError};
 use quorate_transport::{
-    AddressError, CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, Reason, RegisterError,
-    Registration, SendError, Transport,
+    CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, Registration, SendError, Transport,
 };
 use tokio::runtime::Handle;
 use tokio::sync::watch;

@@ -3,7 +3,8 @@
 use std::io;
 
 use quorate_core::{NodeId, Outcome};
-use quorate_transport::{Reason, Status, StatusCode};
+use quorate_transport::error::Reason;
+use quorate_transport::{Status, StatusCode};
 use thiserror::Error;
 
 /// An error from starting an endpoint. Nothing is left running.
@@ -85,7 +86,7 @@ pub enum BulkError {
     },
     /// The connection closed. Reopen the stream to resume it.
     ///
-    /// This also happens when an [authenticated](crate::Stream::proven) connection is renewed and the stream
+    /// This also happens when an [authenticated](crate::stream::Stream::proven) connection is renewed and the stream
     /// outlasts [`connection_age_grace`](crate::EndpointConfig::connection_age_grace).
     #[error("bulk stream interrupted, outcome unknown: {0}; reopen it to resume")]
     Lost(Reason),

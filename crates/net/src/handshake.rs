@@ -8,7 +8,8 @@ use std::io;
 use std::time::Duration;
 
 use quorate_core::{BootId, ClusterId, NodeId};
-use quorate_transport::{Access, Body, Mistrust, NodeIdentity, Refusal};
+use quorate_transport::error::{Mistrust, Refusal};
+use quorate_transport::{Access, Body, NodeIdentity};
 use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

@@ -89,27 +89,3 @@ pub use quorate_core::{BootId, Checkable, ClusterId, NodeId, Outcome};
 pub use quorate_driver::Handle;
 pub use status::EndpointStatus;
 pub use tcp::Tcp;
-
-// Paths of earlier releases.
-#[cfg(feature = "dns")]
-#[doc(hidden)]
-pub use dns::{DnsError, DnsResolver};
-#[cfg(feature = "quic")]
-#[doc(hidden)]
-pub use quic::{Quic, QuicAcceptor, QuicConfig, QuicConnector, QuicError};
-#[cfg(feature = "tls")]
-#[doc(hidden)]
-pub use tls::{
-    ClientProof, ClusterNames, NodeNames, Tls, TlsAcceptor, TlsConfig, TlsConnector, TlsError, TlsMaterial,
-    TlsPart, TlsProvider,
-};
-#[cfg(unix)]
-#[doc(hidden)]
-pub use unix::{Unix, UnixAcceptor, UnixConfig, UnixError};
-#[doc(hidden)]
-pub use {
-    bulk::{BulkError, BulkHandler, BulkOffer, BulkOpen, BulkSink, BulkStream},
-    names::{Answer, Names, Resolve, SystemResolver, Target},
-    stream::{Accepted, Acceptor, Connector, Stream},
-    tcp::TcpAcceptor,
-};

@@ -13,7 +13,8 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use quorate_core::BootId;
-use quorate_transport::{CallError, Lane, Message, Reason, SendError, Status};
+use quorate_transport::error::Reason;
+use quorate_transport::{CallError, Lane, Message, SendError, Status};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{Backoff, BootId, Jitter, NodeId};
-use quorate_transport::{NodeIdentity, PeerEvent, Reason, Refusal};
+use quorate_transport::error::{Reason, Refusal};
+use quorate_transport::{NodeIdentity, PeerEvent};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tracing::Instrument;
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::BootId;
-use quorate_transport::Refusal;
+use quorate_transport::error::Refusal;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -60,7 +60,7 @@ pub(crate) const CANDIDATES_MAX: usize = 8;
 
 #[cfg(test)]
 mod tests {
-    use quorate_transport::Refusal;
+    use quorate_transport::error::Refusal;
     use tokio::time::Instant;
 
     use super::*;

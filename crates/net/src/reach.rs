@@ -3,7 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::NodeId;
-use quorate_transport::{NodeIdentity, PeerEvent, Reason};
+use quorate_transport::error::Reason;
+use quorate_transport::{NodeIdentity, PeerEvent};
 
 use crate::status::Reporter;
 

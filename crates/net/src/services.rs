@@ -4,7 +4,7 @@ mod limits;
 
 use std::sync::Arc;
 
-use quorate_transport::Registry;
+use quorate_transport::backend::Registry;
 
 pub(crate) use self::limits::{CallLimits, Place, Share, Taken};
 use crate::bulk::BulkRegistry;

@@ -11,7 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use arc_swap::ArcSwap;
 use quorate_core::{ClusterId, NodeId, Rng};
 use quorate_driver::simulation;
-use quorate_transport::{NodeIdentity, Reason};
+use quorate_transport::NodeIdentity;
+use quorate_transport::error::Reason;
 use tokio::sync::mpsc;
 
 pub(crate) use self::visit::Visit;

@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::NodeId;
 use quorate_driver::handle::{Observer, Publisher, Stop, Unhealthy};
-use quorate_transport::{PeerEvent, PeerEventSender, PeerEvents, Refusal};
+use quorate_transport::backend::PeerEventSender;
+use quorate_transport::error::Refusal;
+use quorate_transport::{PeerEvent, PeerEvents};
 use tokio::sync::watch;
 
 use crate::throttle::Throttle;

@@ -24,7 +24,7 @@ use crate::frame::Integrity;
 ///
 /// Implement it together with [`Acceptor`] to add a connection type, such as vsock or a simulated link.
 /// [`Endpoint`](crate::Endpoint) adds framing, the handshake and reconnection. The `custom_connector` example
-/// implements both traits. A connector that wraps [`Names`](crate::Names), TLS or QUIC must also forward the
+/// implements both traits. A connector that wraps [`Names`](crate::names::Names), TLS or QUIC must also forward the
 /// provided methods.
 ///
 /// ```
@@ -56,7 +56,7 @@ pub trait Connector: Send + Sync + 'static {
     /// # Errors
     ///
     /// Any I/O error; the endpoint retries with backoff. An error with a
-    /// [`Refusal`](quorate_transport::Refusal) in its source chain counts as a rejected handshake, which is
+    /// [`Refusal`](quorate_transport::error::Refusal) in its source chain counts as a rejected handshake, which is
     /// reported once and retried more slowly.
     async fn connect(&self, node: NodeId, address: &str) -> io::Result<Stream>;
 
@@ -234,7 +234,7 @@ impl Stream {
     /// Marks the stream as authenticated.
     ///
     /// `vouches` returns whether the peer's credential matches the identity that it claims in the handshake.
-    /// A mismatch is rejected as [`Untrusted`](quorate_transport::Refusal::Untrusted). If this is called
+    /// A mismatch is rejected as [`Untrusted`](quorate_transport::error::Refusal::Untrusted). If this is called
     /// several times, all checks must pass.
     ///
     /// Authenticated streams are renewed after

@@ -16,7 +16,7 @@ use crate::stream::{Accepted, Acceptor, Connector, Stream};
 /// Plain TCP connections, without encryption or authentication.
 ///
 /// Addresses are `host:port` and are resolved on each attempt. Up to eight addresses of a host are tried
-/// concurrently, started 250 ms apart (RFC 8305, section 5). Wrap it in [`Names`](crate::Names) to also fail
+/// concurrently, started 250 ms apart (RFC 8305, section 5). Wrap it in [`Names`](crate::names::Names) to also fail
 /// over when a handshake fails.
 ///
 /// Sockets use keepalive and `TCP_NODELAY`; the endpoint batches frames itself. On Linux and Android,

@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use quorate_transport::{Reason, Refusal, StatusCode};
+use quorate_transport::StatusCode;
+use quorate_transport::error::{Reason, Refusal};
 
 use crate::frame::Class;
 

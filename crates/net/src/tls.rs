@@ -58,7 +58,7 @@ pub use self::wrap::{TlsAcceptor, TlsConnector};
 ///
 /// Both certificates must chain to a trusted root, be currently valid, and carry the name that [`NodeNames`]
 /// assigns to their node. One node's certificate therefore cannot impersonate another. The dialling node
-/// reports failures as [`Refusal::Untrusted`](quorate_transport::Refusal::Untrusted). A certificate with an
+/// reports failures as [`Refusal::Untrusted`](quorate_transport::error::Refusal::Untrusted). A certificate with an
 /// extended key usage needs `clientAuth` to dial and `serverAuth` to accept.
 ///
 /// Only TLS 1.3 is supported, and AES-128-GCM is preferred. Session resumption and early data are disabled,
@@ -191,7 +191,7 @@ impl Tls {
     /// any node ID.
     ///
     /// Connections are encrypted with keys of their own, so a leaked secret does not reveal recorded traffic.
-    /// Both sides report a mismatch as [`Mistrust::WrongSecret`](quorate_transport::Mistrust::WrongSecret).
+    /// Both sides report a mismatch as [`Mistrust::WrongSecret`](quorate_transport::error::Mistrust::WrongSecret).
     ///
     /// ```no_run
     /// use quorate_net::tls::{Secret, Tls};

@@ -6,7 +6,7 @@ mod quic;
 use std::error::Error;
 use std::io;
 
-use quorate_transport::Refusal;
+use quorate_transport::error::Refusal;
 
 /// The refusal in an error, or in one of its sources.
 pub(crate) fn refusal_in(error: &io::Error) -> Option<Refusal> {

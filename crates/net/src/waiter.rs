@@ -1,6 +1,6 @@
 //! A task-local that tells a connector which link (main or bulk) is dialling.
 //!
-//! Both links share a connector, node and address. Connectors track [changes](crate::Connector::changed) per
+//! Both links share a connector, node and address. Connectors track [changes](crate::stream::Connector::changed) per
 //! link, so that one link's attempt does not hide a change from the other.
 
 #[cfg(feature = "tls")]

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_core::NodeId;
-use quorate_net::{Connector, Endpoint, Stream};
+use quorate_net::Endpoint;
+use quorate_net::connection::{Connector, Stream};
 use quorate_transport::{Message, Transport};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::sleep;

@@ -10,9 +10,11 @@ use crate::roads::{
 };
 use async_trait::async_trait;
 use quorate_core::{BootId, NodeId, Outcome};
-use quorate_net::{Accepted, Acceptor, Endpoint, Handle};
+use quorate_net::connection::{Accepted, Acceptor};
+use quorate_net::{Endpoint, Handle};
 use quorate_test_support::warnings::Warnings;
-use quorate_transport::{CallError, Lane, Message, PeerEvent, PeerEvents, Reason, Refusal, Transport};
+use quorate_transport::error::{Reason, Refusal};
+use quorate_transport::{CallError, Lane, Message, PeerEvent, PeerEvents, Transport};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_net::{EndpointConfig, Names, SystemResolver, Tcp};
+use quorate_net::resolve::{Names, SystemResolver};
+use quorate_net::{EndpointConfig, Tcp};
 use quorate_test_support::warnings::Warnings;
 use quorate_transport::{Message, Transport};
 
@@ -46,7 +47,7 @@ async fn addresses_from_files_and_the_environment_are_trimmed() {
 #[cfg(unix)]
 #[tokio::test]
 async fn a_socket_path_is_trimmed() {
-    use quorate_net::Unix;
+    use quorate_net::connection::Unix;
     let directory = tempfile::TempDir::new_in("/tmp").unwrap();
     let start = |node, name| {
         builder(node)
@@ -94,9 +95,10 @@ fn a_rejected_setting_is_logged_with_its_value() {
     logs.assert_has("silence_max is 1.5s, but must be at least twice ping_interval");
     #[cfg(unix)]
     {
-        let (directory, mut config) = (tempfile::tempdir().unwrap(), quorate_net::UnixConfig::default());
+        let (directory, mut config) =
+            (tempfile::tempdir().unwrap(), quorate_net::connection::UnixConfig::default());
         config.mode = 0o1777;
-        assert!(quorate_net::Unix::bind(directory.path().join("socket"), config).is_err());
+        assert!(quorate_net::connection::Unix::bind(directory.path().join("socket"), config).is_err());
         logs.assert_has("mode is 0o1777, but must be 0 to 0o777");
     }
 }

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use crate::roads::{Authority, Echo, Lines, ONE, PROTOCOL, TWO, builder_with, config, refusal, soon};
-use quorate_net::{Endpoint, EndpointConfig, Tls};
-use quorate_transport::{CallError, Message, Mistrust, PeerEvent, Reason, Refusal, Transport};
+use quorate_net::tls::Tls;
+use quorate_net::{Endpoint, EndpointConfig};
+use quorate_transport::error::{Mistrust, Reason, Refusal};
+use quorate_transport::{CallError, Message, PeerEvent, Transport};
 use tokio::time::{Instant, sleep};
 
 const MINUTE: Duration = Duration::from_secs(60);

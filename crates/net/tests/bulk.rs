@@ -8,8 +8,10 @@ use crate::support::{Answers, PROTOCOL, Wires, config};
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome};
-use quorate_net::{BulkError, BulkHandler, BulkOffer, BulkOpen, Endpoint, EndpointConfig};
-use quorate_transport::{Lane, Message, ProtocolId, Reason, Status, StatusCode, Transport};
+use quorate_net::bulk::{BulkError, BulkHandler, BulkOffer, BulkOpen};
+use quorate_net::{Endpoint, EndpointConfig};
+use quorate_transport::error::Reason;
+use quorate_transport::{Lane, Message, ProtocolId, Status, StatusCode, Transport};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 

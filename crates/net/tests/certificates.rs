@@ -1,9 +1,10 @@
 //! Revocation lists, SPIFFE IDs, and the checks on certificates and keys when they are loaded.
 
 use quorate_core::NodeId;
-use quorate_net::{ClusterNames, Tls, TlsConfig, TlsMaterial};
+use quorate_net::tls::{ClusterNames, Tls, TlsConfig, TlsMaterial};
 use quorate_test_support::warnings::Warnings;
-use quorate_transport::{Mistrust, PeerEvent, Refusal};
+use quorate_transport::PeerEvent;
+use quorate_transport::error::{Mistrust, Refusal};
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, SanType};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};

@@ -30,8 +30,9 @@ impl Road {
             #[cfg(unix)]
             Self::Unix(directory) => {
                 let path = directory.path().join(boot.to_string());
-                let acceptor = quorate_net::Unix::bind(path, Default::default()).expect("the path is free");
-                builder.start(quorate_net::Unix, acceptor)
+                let acceptor =
+                    quorate_net::connection::Unix::bind(path, Default::default()).expect("the path is free");
+                builder.start(quorate_net::connection::Unix, acceptor)
             }
             #[cfg(feature = "tls")]
             Self::Tls(authority) => {
@@ -43,7 +44,7 @@ impl Road {
             #[cfg(feature = "quic")]
             Self::Quic(authority) => {
                 let tls = authority.tls(node);
-                let bound = quorate_net::Quic::bind("127.0.0.1:0", &tls, Default::default()).await;
+                let bound = quorate_net::quic::Quic::bind("127.0.0.1:0", &tls, Default::default()).await;
                 let (connector, acceptor) = bound.expect("loopback is free");
                 builder.start(connector, acceptor)
             }
@@ -81,7 +82,7 @@ impl Endpoints {
         config.calls_in_max = CALLS_MAX;
         if !matches!(self.road, Road::Tcp) {
             // In an unoptimised build on a busy machine, encrypting larger bodies takes seconds.
-            config.body_max = quorate_transport::BODY_MAX_LEAST;
+            config.body_max = quorate_transport::backend::BODY_MAX_LEAST;
         }
         config.seed = Some(self.boots);
         let builder = Endpoint::builder(ClusterId::new(1), node(index)).config(config);

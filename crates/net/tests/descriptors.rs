@@ -9,7 +9,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use quorate_net::{Endpoint, Tcp};
-use quorate_transport::{Message, PeerEvent, PeerEvents, Refusal, Transport};
+use quorate_transport::error::Refusal;
+use quorate_transport::{Message, PeerEvent, PeerEvents, Transport};
 
 use crate::roads::{ONE, TWO};
 use crate::support::{Answers, PROTOCOL, bind, builder, patient, soon};

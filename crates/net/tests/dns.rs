@@ -10,8 +10,11 @@ use std::time::Duration;
 use crate::roads::{Echo, Lines, ONE, PROTOCOL, TWO, builder, builder_with, config, echoed, refusal};
 use async_trait::async_trait;
 use quorate_core::NodeId;
-use quorate_net::{Answer, Connector, Endpoint, Names, Resolve, Stream, SystemResolver, Target, Tcp};
-use quorate_transport::{Message, Refusal, Transport};
+use quorate_net::connection::{Connector, Stream};
+use quorate_net::resolve::{Answer, Names, Resolve, SystemResolver, Target};
+use quorate_net::{Endpoint, Tcp};
+use quorate_transport::error::Refusal;
+use quorate_transport::{Message, Transport};
 use tokio::time::{Instant, sleep};
 
 /// A resolver with a configurable answer. Clones share it.

@@ -6,9 +6,8 @@ use std::time::Duration;
 use crate::support::{Answers, PROTOCOL, bind, identity, patient, soon};
 use quorate_core::{ClusterId, NodeId, Outcome};
 use quorate_net::{Endpoint, EndpointConfig, StartError};
-use quorate_transport::{
-    CallError, Lane, Message, PeerEvent, Reason, Refusal, SendError, StatusCode, Transport,
-};
+use quorate_transport::error::{Reason, Refusal};
+use quorate_transport::{CallError, Lane, Message, PeerEvent, SendError, StatusCode, Transport};
 use tokio::net::{TcpListener, TcpSocket};
 
 const TWO: NodeId = NodeId::new(2);
@@ -501,7 +500,8 @@ async fn cancelled_calls_that_keep_running_are_limited() {
 
 #[tokio::test]
 async fn a_peer_address_reaches_the_endpoint_through_wrappers() {
-    use quorate_transport::{Faulty, Metered, Traced};
+    use quorate_transport::faulty::Faulty;
+    use quorate_transport::telemetry::{Metered, Traced};
 
     let (one, two) = (bind(1, 1, patient()).await, bind(2, 2, patient()).await);
     let _answers = Answers::register(&two);

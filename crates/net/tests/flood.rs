@@ -10,7 +10,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{NodeId, Rng};
-use quorate_net::{BulkHandler, BulkOffer, Endpoint};
+use quorate_net::Endpoint;
+use quorate_net::bulk::{BulkHandler, BulkOffer};
 use quorate_transport::{
     Body, Handler, Incoming, Lane, Message, NodeIdentity, ProtocolId, Status, Transport,
 };

@@ -12,9 +12,8 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use quorate_core::NodeId;
 use quorate_net::Endpoint;
 use quorate_test_support::warnings::Warnings;
-use quorate_transport::{
-    Body, Handler, Incoming, Message, NodeIdentity, PeerEvent, Refusal, Status, Transport,
-};
+use quorate_transport::error::Refusal;
+use quorate_transport::{Body, Handler, Incoming, Message, NodeIdentity, PeerEvent, Status, Transport};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;

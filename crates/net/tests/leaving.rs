@@ -7,7 +7,8 @@ use std::time::Duration;
 use crate::roads::{CLUSTER, Echo, Lines, ONE, PROTOCOL, TWO, WithLatency, builder_with, config, soon};
 use quorate_core::{BootId, NodeId};
 use quorate_net::Endpoint;
-use quorate_transport::{CallError, Message, NodeIdentity, PeerEvent, Reason, StatusCode, Transport};
+use quorate_transport::error::Reason;
+use quorate_transport::{CallError, Message, NodeIdentity, PeerEvent, StatusCode, Transport};
 use tokio::time::sleep;
 
 fn identity(node: NodeId, boot: u64) -> NodeIdentity {

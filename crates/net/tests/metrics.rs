@@ -7,7 +7,8 @@ use std::time::Duration;
 use crate::support::{Answers, PROTOCOL, Wires, config};
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use quorate_core::NodeId;
-use quorate_transport::{CallError, Lane, Message, Reason, Transport};
+use quorate_transport::error::Reason;
+use quorate_transport::{CallError, Lane, Message, Transport};
 use tokio::time::sleep;
 
 /// Notes which names and labels are used.

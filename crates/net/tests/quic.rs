@@ -7,9 +7,13 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use crate::roads::{Authority, Echo, ONE, PROTOCOL, TWO, builder, echoed, refusal, soon, tls};
-use quorate_net::{Connector, Endpoint, Quic, QuicConfig, QuicError, Tls};
+use quorate_net::Endpoint;
+use quorate_net::connection::Connector;
+use quorate_net::quic::{Quic, QuicConfig, QuicError};
+use quorate_net::tls::Tls;
 use quorate_test_support::warnings::Warnings;
-use quorate_transport::{CallError, Lane, Message, Mistrust, Refusal, Transport};
+use quorate_transport::error::{Mistrust, Refusal};
+use quorate_transport::{CallError, Lane, Message, Transport};
 use tokio::io::AsyncWrite;
 use tokio::net::UdpSocket;
 

@@ -8,9 +8,11 @@ use std::time::Duration;
 use crate::roads::{Lines, ONE, PROTOCOL, TWO, builder_with, config, soon};
 use async_trait::async_trait;
 use quorate_core::NodeId;
-use quorate_net::{Connector, Endpoint, EndpointConfig, Stream};
+use quorate_net::connection::{Connector, Stream};
+use quorate_net::{Endpoint, EndpointConfig};
+use quorate_transport::error::Reason;
 use quorate_transport::{
-    Body, Handler, Incoming, Message, NodeIdentity, PeerEvent, PeerEvents, Reason, Status, Transport,
+    Body, Handler, Incoming, Message, NodeIdentity, PeerEvent, PeerEvents, Status, Transport,
 };
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;

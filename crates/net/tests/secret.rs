@@ -2,9 +2,10 @@
 #![allow(clippy::unwrap_used)]
 
 use quorate_core::ClusterId;
-use quorate_net::tls::{Secret, TlsError};
-use quorate_net::{Endpoint, Handle, Tls};
-use quorate_transport::{AddressError, Mistrust, Refusal, Transport};
+use quorate_net::tls::{Secret, Tls, TlsError};
+use quorate_net::{Endpoint, Handle};
+use quorate_transport::Transport;
+use quorate_transport::error::{AddressError, Mistrust, Refusal};
 
 use crate::roads::{Authority, Echo, ONE, SECURE, TWO, builder, echoed, soon};
 use crate::seeds::assert_joins;

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use quorate_core::{BootId, ClusterId, NodeId};
 use quorate_net::{Builder, Endpoint, StartError, Tcp};
-use quorate_transport::{AddressError, Lane, Message, PeerEvent, Refusal, SendError, Transport};
+use quorate_transport::error::{AddressError, Refusal};
+use quorate_transport::{Lane, Message, PeerEvent, SendError, Transport};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -52,7 +53,7 @@ async fn a_seed_is_dialled_over_tcp() {
 #[cfg(unix)]
 #[tokio::test]
 async fn a_seed_is_dialled_over_a_unix_socket() {
-    use quorate_net::Unix;
+    use quorate_net::connection::Unix;
     let directory = tempfile::TempDir::new_in("/tmp").unwrap();
     let acceptor = Unix::bind(directory.path().join("two"), Default::default()).unwrap();
     assert_joins(builder(ONE).start_client(Unix).unwrap(), builder(TWO).start(Unix, acceptor).unwrap()).await;
@@ -61,7 +62,7 @@ async fn a_seed_is_dialled_over_a_unix_socket() {
 #[cfg(feature = "tls")]
 #[tokio::test]
 async fn a_seed_needs_a_trusted_certificate_for_the_id_that_it_claims() {
-    use quorate_transport::Mistrust;
+    use quorate_transport::error::Mistrust;
 
     use crate::roads::{Authority, tls};
     let (ours, others) = (Authority::new(), Authority::named("another"));

@@ -9,11 +9,11 @@ use crate::roads::{
 };
 use async_trait::async_trait;
 use quorate_core::NodeId;
-use quorate_net::{
-    ClientProof, ClusterNames, Connector, Endpoint, EndpointConfig, Stream, Tcp, Tls, TlsConfig, TlsError,
-    TlsMaterial, TlsPart,
-};
-use quorate_transport::{CallError, Lane, Message, Mistrust, PeerEvent, Refusal, Transport};
+use quorate_net::connection::{Connector, Stream};
+use quorate_net::tls::{ClientProof, ClusterNames, Tls, TlsConfig, TlsError, TlsMaterial, TlsPart};
+use quorate_net::{Endpoint, EndpointConfig, Tcp};
+use quorate_transport::error::{Mistrust, Refusal};
+use quorate_transport::{CallError, Lane, Message, PeerEvent, Transport};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -281,7 +281,7 @@ async fn certificates_of_clients_can_be_optional() {
     let (bare, _) = dialling_bare(&two).await;
     echoed(&bare, TWO, "without a certificate").await;
     let back = two.call(ONE, Message::new(PROTOCOL, "for the real node 1")).await;
-    assert_eq!(back, Err(CallError::NotSent(quorate_transport::Reason::UnknownPeer)));
+    assert_eq!(back, Err(CallError::NotSent(quorate_transport::error::Reason::UnknownPeer)));
     let strict = listening(&authority.tls(2), patient()).await;
     let (_bare, mut events) = dialling_bare(&strict).await;
     assert_eq!(refusal(&mut events).await, Refusal::Untrusted(Mistrust::Missing));
@@ -459,7 +459,7 @@ async fn a_flood_of_half_open_handshakes_keeps_no_honest_node_out() {
 async fn both_providers_can_be_used_at_once() {
     let authority = Authority::new();
     let mut aws = TlsConfig::default();
-    aws.provider = quorate_net::TlsProvider::AwsLc;
+    aws.provider = quorate_net::tls::TlsProvider::AwsLc;
     let aws =
         Tls::new(ClusterNames(CLUSTER), authority.material(2), aws).expect("the material fits together");
     let two = listening(&aws, patient()).await;

@@ -5,7 +5,8 @@ use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
 use crate::roads::{Echo, ONE, TWO, builder, echoed};
-use quorate_net::{Endpoint, Unix, UnixConfig, UnixError};
+use quorate_net::Endpoint;
+use quorate_net::connection::{Unix, UnixConfig, UnixError};
 use tempfile::TempDir;
 
 fn directory() -> TempDir {
@@ -18,7 +19,7 @@ fn start(node: quorate_core::NodeId, path: &Path) -> Endpoint {
     builder(node).start(Unix, acceptor).expect("the configuration is valid")
 }
 
-fn bind(path: &Path) -> Result<quorate_net::UnixAcceptor, UnixError> {
+fn bind(path: &Path) -> Result<quorate_net::connection::UnixAcceptor, UnixError> {
     Unix::bind(path, UnixConfig::default())
 }
 

@@ -8,10 +8,11 @@ use std::time::Duration;
 use crate::support::{Answers, PROTOCOL, Wires, checksummed, config, frame, hello, identity, soon};
 use async_trait::async_trait;
 use quorate_core::{NodeId, Outcome};
-use quorate_net::{Connector, Endpoint, EndpointConfig, Stream, Tcp};
+use quorate_net::connection::{Connector, Stream};
+use quorate_net::{Endpoint, EndpointConfig, Tcp};
+use quorate_transport::error::Reason;
 use quorate_transport::{
-    Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, PeerEvent, Reason, Status, StatusCode,
-    Transport,
+    Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, PeerEvent, Status, StatusCode, Transport,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::{Instant, sleep, timeout};

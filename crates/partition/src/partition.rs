@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use quorate_core::text::pad;
 use quorate_core::{ClusterId, NodeId};
-use quorate_ring::{KeyHash, Slots};
+use quorate_ring::Slots;
+use quorate_ring::hashing::KeyHash;
 
 use crate::codec::{self, Reader, Writer};
 use crate::{Error, Redirect};

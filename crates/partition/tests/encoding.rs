@@ -80,7 +80,7 @@ fn version_2_bytes_are_fixed_and_decode_only_whole() {
         assert!((0..bytes.len()).all(|length| reencode(&bytes[..length])[kind].is_err()));
     }
     assert_eq!(
-        extended_samples().map(|bytes| quorate_ring::KeyHash::of(&bytes).get() as u32),
+        extended_samples().map(|bytes| quorate_ring::hashing::KeyHash::of(&bytes).get() as u32),
         [2093897571, 2519267389, 2088573509, 3112881281]
     );
 }
@@ -154,7 +154,7 @@ fn version_1_bytes_are_fixed() {
     let expected = b"P\x01\0\0\0\0\x07\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x01\0\0\0x\0\0\0\0\
                      \x02\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0";
     assert_eq!(samples()[0], expected);
-    let hashes = samples().map(|bytes| quorate_ring::KeyHash::of(&bytes).get() as u32);
+    let hashes = samples().map(|bytes| quorate_ring::hashing::KeyHash::of(&bytes).get() as u32);
     assert_eq!(hashes, [1169113611, 1918761673, 4212985550, 3493403638, 1660057379, 2907193958, 3640654302]);
 }
 

@@ -18,7 +18,7 @@ async fn many_processes_migrate_and_create_a_queue_at_once() {
     let open = async |_| {
         let pool = PgPoolOptions::new().max_connections(1).connect(&server.url()).await?;
         let postgres = Postgres::open_with(&pool, config(|it| it.schema = "raced".into())).await?;
-        Ok::<_, messaging::BoxError>(Queue::open(postgres.broker(), "jobs").await?.send(1).await?)
+        Ok::<_, messaging::BoxError>(Queue::attach(postgres.broker(), "jobs").await?.send(1).await?)
     };
     try_join_all((0..16).map(open)).await.unwrap();
     assert_eq!(count(&pool, "SELECT count(*) FROM raced.deliveries").await, 16);
@@ -44,7 +44,7 @@ async fn a_foreign_newer_or_badly_named_schema_is_refused() {
 #[ignore = "needs PostgreSQL"]
 async fn each_missing_privilege_is_named_and_the_documented_grants_suffice() {
     let (server, owner, postgres) = start().await;
-    Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
     execute(&owner, "CREATE ROLE app LOGIN").await;
     let pool = PgPool::connect(&server.url().replace("postgres@", "app@")).await.unwrap();
     let error = Postgres::open_with(&pool, config(|it| it.schema = "new".into())).await.unwrap_err();
@@ -139,8 +139,10 @@ fn grants() -> impl Iterator<Item = &'static str> {
 #[ignore = "needs PostgreSQL"]
 async fn a_shutdown_or_a_closed_pool_ends_calls_and_consumers() {
     let (_server, pool, postgres) = start().await;
-    let (queue, other) =
-        (Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap(), Postgres::open(&pool).await.unwrap());
+    let (queue, other) = (
+        Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap(),
+        Postgres::open(&pool).await.unwrap(),
+    );
     let mut consumer = queue.consumer();
     assert!(
         tokio::time::timeout(crate::MOMENT, consumer.receive()).await.is_err() && postgres.health().is_ok()

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::{MOMENT, config, count, execute, soon, start, until};
 
 async fn conforms(postgres: &Postgres) {
-    let failures = Suite::prepare_revision(postgres.broker(), 4).await.unwrap().run().await;
+    let failures = Suite::prepare(postgres.broker()).await.unwrap().run().await;
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
@@ -210,7 +210,7 @@ async fn one_batch_is_held_to_the_limits_message_by_message() {
 #[ignore = "needs PostgreSQL"]
 async fn calls_that_wait_for_an_open_transaction_leave_the_pool_to_others() {
     let (_server, pool, postgres) = start().await;
-    let queue = Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    let queue = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
     let mut open = pool.begin().await.unwrap();
     postgres.publish(&mut open, queue.topic(), Message::new(1).with_id("same")).await.unwrap();
     let mut repeats =
@@ -264,7 +264,7 @@ async fn the_first_consumer_of_a_queue_does_not_wait_for_an_open_transaction() {
 async fn a_long_backlog_is_copied_in_parts_and_an_interrupted_copy_is_finished() {
     let (_server, pool, postgres) = start().await;
     let (broker, queue) = (postgres.broker(), ordered(&postgres).await);
-    let topic = Topic::<u32>::open(postgres.broker(), "log").await.unwrap();
+    let topic = Topic::<u32>::attach(postgres.broker(), "log").await.unwrap();
     let fill = "
         INSERT INTO quorate.messages (seq, published_at, topic, size, subject, body)
         SELECT nextval('quorate.numbers_' || id), 0, id, 1, name, '7' FROM quorate.topics, generate_series(1, 50000)";
@@ -435,7 +435,7 @@ async fn a_queue_keeps_exactly_its_unfinished_jobs_when_the_deletion_of_its_grou
 #[ignore = "needs PostgreSQL"]
 async fn dead_letters_and_message_ids_are_deleted_in_parts_and_other_topics_keep_theirs() {
     let (_server, pool, postgres) = start().await;
-    let _queues = (ordered(&postgres).await, Queue::<u32>::open(postgres.broker(), "other").await.unwrap());
+    let _queues = (ordered(&postgres).await, Queue::<u32>::attach(postgres.broker(), "other").await.unwrap());
     let fill = "
         INSERT INTO quorate.dead_letters (group_id, attempt, seq, published_at, topic, size, subject, body)
         SELECT id, 1, n, 0, topic, 1, 's', '7' FROM quorate.groups, generate_series(1, 2500) n;

@@ -221,7 +221,7 @@ async fn unpolled_calls_return_their_connection() {
     suspend(pool, "prune", Inbox::new(&postgres, "inbox").prune(PATIENCE)).await;
 
     let broker = postgres.broker();
-    let queue = Queue::<u32>::open(broker.clone(), "jobs").await.unwrap();
+    let queue = Queue::<u32>::attach(broker.clone(), "jobs").await.unwrap();
     let group = queue.group().name();
     suspend(pool, "topic_config", broker.topic_config("jobs")).await;
     suspend(pool, "stats", broker.stats("jobs", group)).await;

@@ -32,7 +32,7 @@ async fn behind_an_address(server: &Server) -> (Address, PgPool, Postgres) {
 async fn what_a_failover_has_lost_names_nothing_on_the_new_primary() {
     let server = Server::start();
     let (address, pool, postgres) = behind_an_address(&server).await;
-    let queue = Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    let queue = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
     until(&pool, "SELECT count(*) FROM quorate.checked_server").await;
     let standby = server.standby();
     standby.promote();
@@ -43,7 +43,7 @@ async fn what_a_failover_has_lost_names_nothing_on_the_new_primary() {
             held.push(consumer.receive().await.unwrap());
         }
         held.pop().unwrap().dead_letter("failed").await.unwrap();
-        let other = Queue::<u32>::open(postgres.broker(), other).await.unwrap();
+        let other = Queue::<u32>::attach(postgres.broker(), other).await.unwrap();
         let mut consumer = other.consumer();
         other.send(1).await.unwrap();
         take(&mut consumer).await;
@@ -73,7 +73,7 @@ async fn a_worker_goes_on_after_a_restore_refused_logins_and_missing_objects() {
     let pool = PgPool::connect(&url(address.port).replace("postgres@", "app@")).await.unwrap();
     let postgres = Postgres::open(&pool).await.unwrap();
     let (queue, (done, mut runs)) =
-        (Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap(), mpsc::unbounded_channel());
+        (Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap(), mpsc::unbounded_channel());
     let worker = queue
         .worker()
         .start(move |job| {
@@ -110,7 +110,7 @@ async fn a_worker_goes_on_after_a_restore_refused_logins_and_missing_objects() {
 #[ignore = "needs PostgreSQL"]
 async fn a_pool_leaves_a_read_only_server() {
     let (primary, admin, other) = start().await;
-    let jobs = Queue::<u32>::open(other.broker(), "jobs").await.unwrap();
+    let jobs = Queue::<u32>::attach(other.broker(), "jobs").await.unwrap();
     let standby = primary.standby();
     let pool = PgPoolOptions::new().max_connections(20).connect(&primary.url()).await.unwrap();
     let postgres = Postgres::open_with(&pool, config(|it| it.timeout = 10 * MOMENT)).await.unwrap();
@@ -153,7 +153,7 @@ async fn silent_connections_do_not_stay_in_the_pool() {
     let server = Server::start();
     let (address, pool, _) = behind_an_address(&server).await;
     let postgres = Postgres::open_with(&pool, config(|it| it.timeout = 6 * MOMENT)).await.unwrap();
-    let queue = Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    let queue = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
     let load = || join_all((0..30).map(|_| queue.group().stats()));
     load().await;
     address.silence_after(40);
@@ -169,7 +169,7 @@ async fn silent_connections_do_not_stay_in_the_pool() {
 async fn an_existing_queue_opens_wherever_its_connection_is_lost() {
     let server = Server::start();
     let (address, _, postgres) = behind_an_address(&server).await;
-    Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
     for packets in 0..60 {
         address.cut_after(packets);
         Queue::<u32>::open_with(postgres.broker(), "jobs", TopicConfig::default(), GroupConfig::default())
@@ -206,7 +206,7 @@ async fn a_retry_after_a_restart_waits_for_the_synchronous_standby() {
     let (server, pool, _) = start().await;
     let postgres = Postgres::open_with(&pool, config(|it| it.timeout = 10 * MOMENT)).await.unwrap();
     let (queue, diaries) = (
-        Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap(),
+        Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap(),
         Repository::<Diary>::new(&postgres.event_store()),
     );
     // They take effect, but are not replicated.
@@ -248,7 +248,7 @@ async fn commits_that_wait_for_a_standby_use_no_more_connections_than_the_pool_h
     let pool = PgPoolOptions::new().max_connections(2).connect(&server.url()).await.unwrap();
     let postgres =
         Postgres::open_with(&pool, config(|it| (it.timeout, it.notify) = (4 * MOMENT, false))).await.unwrap();
-    let queue = Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    let queue = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
     server.require_standby(true);
     let mut failures = 0;
     while failures < 5 {
@@ -287,12 +287,12 @@ async fn a_worker_that_vanishes_before_its_commit_does_not_keep_its_job() {
 async fn numbers_go_on_after_a_cutover_by_logical_replication() {
     let (old, new) = (Server::with_options("-c fsync=off -c wal_level=logical"), Server::start());
     let (address, pool, postgres) = behind_an_address(&old).await;
-    let queue = Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    let queue = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
     let diaries = Repository::<Diary>::new(&postgres.event_store());
     block_in_place(|| old.dump_into(&new, &["--schema-only"]));
     execute(&pool, "CREATE PUBLICATION everything FOR ALL TABLES").await;
     new.sql(&format!("CREATE SUBSCRIPTION copy CONNECTION '{}' PUBLICATION everything", old.url()));
-    let late = Topic::<u32>::open(postgres.broker(), "late").await.unwrap();
+    let late = Topic::<u32>::attach(postgres.broker(), "late").await.unwrap();
     let work = async |jobs: [u32; 2]| {
         queue.publish(Message::new(0)).await.unwrap();
         for job in jobs {
@@ -323,7 +323,7 @@ async fn numbers_go_on_after_a_cutover_by_logical_replication() {
     let letters = queue.group().dead_letters(0, 9).await.unwrap();
     assert_eq!(Vec::from_iter(letters.iter().map(|letter| letter.message.sequence)), [1, 4]);
     assert_eq!(diaries.load("a").await.unwrap().position, 4);
-    Queue::<u32>::open(postgres.broker(), "new").await.unwrap().send(1).await.unwrap();
+    Queue::<u32>::attach(postgres.broker(), "new").await.unwrap().send(1).await.unwrap();
     no_check.rollback().await.unwrap();
     until(&target, "SELECT count(*) FROM pg_class WHERE relname = 'numbers_2'").await;
     assert_eq!(late.publish(Message::new(2)).await.unwrap().sequence, 2);
@@ -337,10 +337,8 @@ async fn it_conforms_through_a_promotion_and_through_a_restore() {
         let new = if is_promoted { old.standby() } else { Server::start() };
         old.require_standby(is_promoted);
         let (address, _, postgres) = behind_an_address(&old).await;
-        let (suite, pool) = (
-            Suite::prepare_revision(postgres.broker(), 4).await.unwrap(),
-            PgPool::connect(&old.url()).await.unwrap(),
-        );
+        let (suite, pool) =
+            (Suite::prepare(postgres.broker()).await.unwrap(), PgPool::connect(&old.url()).await.unwrap());
         let suite = tokio::spawn(suite.run());
         until(&pool, "SELECT count(*) FROM quorate.deliveries WHERE attempt > 0").await;
         // The suite takes an unknown outcome for a failure. So calls wait in their transactions.

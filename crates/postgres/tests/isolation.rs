@@ -27,7 +27,7 @@ fn limited(messages_max: u64) -> TopicConfig {
 async fn serializable_transactions_that_publish_unrelated_messages_all_commit() {
     let (_server, pool, postgres) = start().await;
     until(&pool, "SELECT count(*) FROM quorate.checked_server").await;
-    let queue = Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    let queue = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
     let publish = async |sql: &mut PgConnection, id: String| {
         postgres.publish(sql, queue.topic(), Message::new(1).with_id(id)).await
     };
@@ -69,7 +69,7 @@ async fn a_serializable_transaction_finds_a_duplicate_also_in_a_full_queue() {
 #[ignore = "needs PostgreSQL"]
 async fn a_publish_does_not_read_the_earlier_ones_of_its_transaction() {
     let (_server, pool, postgres) = start().await;
-    let empty = Topic::<u32>::open(postgres.broker(), "empty").await.unwrap();
+    let empty = Topic::<u32>::attach(postgres.broker(), "empty").await.unwrap();
     let full = Topic::<u32>::open_with(postgres.broker(), "full", limited(6_400)).await.unwrap();
     try_join_all((0..6_400).map(|body| full.publish(Message::new(body)))).await.unwrap();
     for begin in ["BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_sleep(0.11)", "BEGIN"] {
@@ -135,7 +135,7 @@ async fn a_snapshot_that_has_published_before_gives_a_full_queue_no_credit() {
 async fn room_in_one_schema_does_not_count_in_another() {
     let (_server, pool, postgres) = start().await;
     let other = Postgres::open_with(&pool, config(|it| it.schema = "other".into())).await.unwrap();
-    let large = Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    let large = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
     let full = Queue::<u32>::open_with(other.broker(), "jobs", limited(1), Default::default()).await.unwrap();
     full.send(1).await.unwrap();
     execute(&pool, NO_CREDIT).await;

@@ -344,7 +344,7 @@ async fn room_whose_removal_is_rolled_back_is_not_spent() {
 #[ignore = "needs PostgreSQL"]
 async fn room_whose_acknowledgement_is_rolled_back_is_not_spent() {
     let (_server, pool, postgres) = start().await;
-    let queue = Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    let queue = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
     try_join_all((0..4).map(|job| queue.send(job))).await.unwrap();
     let limit = "UPDATE quorate.topics SET settings = settings || '{\"messages_max\": 4}'; SELECT setval('quorate.credit_1', 0)";
     execute(&pool, limit).await;

@@ -63,7 +63,7 @@ pub(crate) const PUBLISH: &str = "SELECT quorate.open_topic(name) FROM quorate.t
 #[ignore = "needs PostgreSQL"]
 async fn a_topic_can_be_changed_while_publishing_transactions_overlap() {
     let (_server, pool, postgres) = start().await;
-    let topic = Topic::<u32>::open(postgres.broker(), "events").await.unwrap();
+    let topic = Topic::<u32>::attach(postgres.broker(), "events").await.unwrap();
     let change = async {
         until(&pool, "SELECT count(*) FROM quorate.messages").await;
         topic.attach_group("kept").await.unwrap();
@@ -85,7 +85,7 @@ const MISSED: &str = "SELECT (SELECT count(*) FROM quorate.messages, quorate.gro
 #[ignore = "needs PostgreSQL"]
 async fn a_new_group_misses_nothing_that_is_published_outside_a_transaction() {
     let (_server, pool, postgres) = start().await;
-    let topic = Topic::<u32>::open(postgres.broker(), "events").await.unwrap();
+    let topic = Topic::<u32>::attach(postgres.broker(), "events").await.unwrap();
     let publish = async |_| {
         let mut connection = pool.acquire().await.unwrap();
         loop {
@@ -109,7 +109,7 @@ async fn a_new_group_misses_nothing_that_is_published_outside_a_transaction() {
 async fn calls_share_transactions_also_behind_a_lock_that_concerns_all_or_one() {
     let (_server, pool, postgres) = start().await;
     let (queue, store) =
-        (Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap(), postgres.event_store());
+        (Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap(), postgres.event_store());
     let (streams, event) = (
         Vec::from_iter((0..256).map(|id| StreamId::new("diary", &id.to_string()).unwrap())),
         [Noted("note".into())],
@@ -159,8 +159,8 @@ async fn calls_share_transactions_also_behind_a_lock_that_concerns_all_or_one() 
 async fn an_open_publish_adds_no_reads_to_another_topic_and_is_counted_when_it_commits() {
     let (_server, pool, postgres) = start().await;
     let [busy, idle] = [
-        Topic::<u32>::open(postgres.broker(), "busy").await.unwrap(),
-        Topic::open(postgres.broker(), "idle").await.unwrap(),
+        Topic::<u32>::attach(postgres.broker(), "busy").await.unwrap(),
+        Topic::attach(postgres.broker(), "idle").await.unwrap(),
     ];
     let mut open = pool.begin().await.unwrap();
     postgres.publish(&mut open, &idle, Message::new(1)).await.unwrap();
@@ -235,7 +235,7 @@ async fn a_job_reads_little_of_a_backlog_that_is_newer_than_the_plans() {
     let server = Server::with_options("-c fsync=off -c autovacuum=off");
     let pool = PgPoolOptions::new().max_connections(1).connect(&server.url()).await.unwrap();
     let postgres = Postgres::open(&pool).await.unwrap();
-    let queue = Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    let queue = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
     for backlog in [2, 20_000] {
         try_join_all((0..backlog).map(|job| queue.send(job))).await.unwrap();
         let delivery = queue.consumer().receive().await.unwrap();
@@ -257,7 +257,7 @@ async fn a_publish_reads_few_ids_in_a_burst_after_a_quiet_time() {
     let server = Server::with_options("-c fsync=off -c autovacuum=off");
     let pool = PgPoolOptions::new().max_connections(1).connect(&server.url()).await.unwrap();
     let postgres = Postgres::open(&pool).await.unwrap();
-    let queue = Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    let queue = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
     let message = |job: u32| Message::new(job).with_id(job.to_string());
     for round in 0..2 {
         // This is what the cleaning and autovacuum leave once all IDs have expired.
@@ -276,7 +276,7 @@ async fn a_publish_reads_few_ids_in_a_burst_after_a_quiet_time() {
 #[ignore = "needs PostgreSQL"]
 async fn a_fetch_reads_a_bounded_number_of_retries() {
     let (_server, pool, postgres) = start().await;
-    Queue::<u32>::open(postgres.broker(), "jobs").await.unwrap();
+    Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
     let fill = "
         INSERT INTO quorate.deliveries (group_id, seq, attempt, reason, visible_at)
         SELECT 1, seq, 1, 'failed', quorate.now_us() + (seq % 2) * 3600e6 FROM generate_series(1, 60000) seq";

@@ -86,8 +86,7 @@ async fn each_job_has_its_effect_once_and_in_order_while_the_server_is_killed() 
 #[ignore = "needs PostgreSQL"]
 async fn it_conforms_while_the_server_is_killed_and_reports_an_outage() {
     let (server, _, postgres) = start().await;
-    let (suite, mut events) =
-        (Suite::prepare_revision(postgres.broker(), 4).await.unwrap(), postgres.events());
+    let (suite, mut events) = (Suite::prepare(postgres.broker()).await.unwrap(), postgres.events());
     server.kill();
     let recover = async {
         assert!(

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_postgres::cqrs::{Aggregate, CommandOptions, Projector, Repository, StreamId};
+use quorate_postgres::messaging::Message;
 use quorate_postgres::messaging::broker::{Due, Settlement};
-use quorate_postgres::messaging::{GroupConfig, Message, Order, Retention, TopicConfig};
+use quorate_postgres::messaging::settings::{GroupConfig, Order, Retention, TopicConfig};
 use quorate_postgres::{Inbox, Postgres};
 use quorate_test_support::postgres::{Server, program};
 use quorate_test_support::releases;

@@ -1,10 +1,7 @@
 // The first definition of a label wins, so an item whose feature is off links to the table of features.
 #![cfg_attr(not(feature = "admin"), doc = "[`admin`]: #features")]
-#![cfg_attr(not(feature = "alloc"), doc = "[`core::Checkable`]: #features")]
-#![cfg_attr(not(feature = "alloc"), doc = "[`core::Placement`]: #features")]
 #![cfg_attr(not(feature = "balance"), doc = "[`balance`]: #features")]
 #![cfg_attr(not(feature = "check"), doc = "[`check`]: #features")]
-#![cfg_attr(not(feature = "check-cli"), doc = "[`check::cli`]: #features")]
 #![cfg_attr(not(feature = "client"), doc = "[`balance::Client`]: #features")]
 #![cfg_attr(not(feature = "clocks"), doc = "[`clocks`]: #features")]
 #![cfg_attr(not(feature = "cluster"), doc = "[`Cluster`]: #features")]
@@ -16,19 +13,17 @@
 #![cfg_attr(not(feature = "discovery"), doc = "[`discovery`]: #features")]
 #![cfg_attr(not(feature = "driver"), doc = "[`driver`]: #features")]
 #![cfg_attr(not(feature = "failure-detector"), doc = "[`failure_detector`]: #features")]
-#![cfg_attr(not(feature = "guide"), doc = "[`docs/guide/`]: #features")]
-#![cfg_attr(not(feature = "guide"), doc = "[`guide`]: #features")]
+#![cfg_attr(not(feature = "full"), doc = "[`docs/guide/`]: #features")]
+#![cfg_attr(not(feature = "full"), doc = "[`guide`]: #features")]
 #![cfg_attr(not(feature = "harness"), doc = "[`harness`]: #features")]
 #![cfg_attr(not(feature = "http"), doc = "[`ClientLayer`]: #features")]
 #![cfg_attr(not(feature = "http"), doc = "[`resilience::http_middleware`]: #features")]
-#![cfg_attr(not(feature = "humantime"), doc = "[`core::config::duration`]: #features")]
 #![cfg_attr(not(feature = "kv"), doc = "[`kv`]: #features")]
 #![cfg_attr(not(feature = "membership"), doc = "[`membership`]: #features")]
 #![cfg_attr(not(feature = "messaging"), doc = "[`messaging`]: #features")]
 #![cfg_attr(not(feature = "net"), doc = "[`net`]: #features")]
 #![cfg_attr(not(feature = "partition"), doc = "[`partition`]: #features")]
 #![cfg_attr(not(feature = "postgres"), doc = "[`postgres`]: #features")]
-#![cfg_attr(not(feature = "quanta"), doc = "[`QuantaClock`]: #features")]
 #![cfg_attr(not(feature = "raft"), doc = "[`raft`]: #features")]
 #![cfg_attr(not(feature = "replication"), doc = "[`replication`]: #features")]
 #![cfg_attr(not(all(feature = "replication", feature = "wal")), doc = "[`HintsOnDisk`]: #features")]
@@ -44,7 +39,6 @@
 //! [`balance`]: crate::balance
 //! [`balance::Client`]: crate::balance::Client
 //! [`check`]: crate::check
-//! [`check::cli`]: crate::check::cli
 //! [`ClientLayer`]: crate::resilience::http_middleware::ClientLayer
 //! [`clocks`]: crate::clocks
 //! [`Cluster`]: cluster::Cluster
@@ -52,9 +46,6 @@
 //! [`cluster::TestCluster`]: cluster::TestCluster
 //! [`Core`]: crate::core::Core
 //! [core module]: crate::core
-//! [`core::Checkable`]: crate::core::Checkable
-//! [`core::config::duration`]: crate::core::config::duration
-//! [`core::Placement`]: crate::core::Placement
 //! [`cqrs`]: crate::cqrs
 //! [`discovery`]: crate::discovery
 //! [`docs/cluster.md`]: cluster
@@ -71,7 +62,6 @@
 //! [`net`]: crate::net
 //! [`partition`]: crate::partition
 //! [`postgres`]: crate::postgres
-//! [`QuantaClock`]: crate::resilience::clock::QuantaClock
 //! [`raft`]: crate::raft
 //! [`replication`]: crate::replication
 //! [`resilience`]: crate::resilience
@@ -200,5 +190,5 @@ pub use quorate_transport as transport;
 #[doc(alias("write-ahead", "write-ahead log"))]
 pub use quorate_wal as wal;
 
-#[cfg(all(doc, feature = "guide"))]
+#[cfg(all(doc, feature = "full"))]
 include!(concat!(env!("OUT_DIR"), "/guide.rs"));

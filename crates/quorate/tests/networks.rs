@@ -106,7 +106,7 @@ async fn run_quorum(network: Network) {
     let start = async |index| {
         let transport = join(&network, index);
         let config = quorum::Config::for_node(transport.local().node).keyspace(USERS, Keyspace::LAST_WRITER);
-        let builder = Store::builder(transport, MemoryStorage::drawn().unwrap(), config);
+        let builder = Store::builder(transport, MemoryStorage::random().unwrap(), config);
         let store = builder.seed(quorum::Seed::new(SEED, 3)).start().await.unwrap();
         store.ready().await.unwrap();
         store

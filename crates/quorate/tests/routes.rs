@@ -45,17 +45,15 @@ async fn the_routes_follow_the_services_beside_idle_connections() {
     let (status, refusal) = ask(&cluster, "GET /safe-to-stop").await;
     assert!(status == 503 && refusal.contains("not safe to stop: kv: "), "{refusal}");
 
-    quorate::metrics::counter!("own_older_total", "kind" => "a").increment(2);
-    assert!(ask(&cluster, "GET /metrics").await.1.contains("forward_from_metrics_0_25"));
-    quorate::telemetry::forward_from_metrics_0_25().unwrap();
-    metrics_025::describe_gauge!("own_newer", "Its help.");
-    metrics_025::gauge!("own_newer", "kind" => "b").set(3);
+    quorate::metrics::counter!("own_total", "kind" => "a").increment(2);
+    quorate::metrics::describe_gauge!("own_gauge", "Its help.");
+    quorate::metrics::gauge!("own_gauge", "kind" => "b").set(3);
     kv.put("key", "value").await.unwrap();
     let metrics = ask(&cluster, "GET /metrics").await.1;
     for line in [
-        "own_older_total{kind=\"a\"} 2",
-        "# HELP own_newer Its help.",
-        "own_newer{kind=\"b\"} 3",
+        "own_total{kind=\"a\"} 2",
+        "# HELP own_gauge Its help.",
+        "own_gauge{kind=\"b\"} 3",
         "# TYPE quorate_raft_commit_duration_seconds histogram",
         "# TYPE quorate_raft_sync_duration_seconds histogram",
     ] {

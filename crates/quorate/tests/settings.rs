@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use quorate::cluster::{Client, Cluster, Config, Error, Handle};
 use quorate::core::{Checkable, NodeId};
-use quorate::transport::error::RegisterError;
+use quorate::transport::error::{AddressError, RegisterError};
+use quorate::transport::memory::MemoryTransport;
 use quorate::transport::{
-    AddressError, CallError, Handler, MemoryTransport, Message, NodeIdentity, ProtocolId, Registration,
-    SendError, Transport,
+    CallError, Handler, Message, NodeIdentity, ProtocolId, Registration, SendError, Transport,
 };
 use tokio::time::sleep;
 

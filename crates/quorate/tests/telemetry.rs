@@ -1,12 +1,9 @@
-//! The help texts, and recorders of both versions of `metrics`.
+//! The help texts, and a program's own recorder.
 #![expect(clippy::unwrap_used, reason = "the helpers of a test")]
 
 use std::collections::BTreeSet;
 use std::process::Command;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
-use metrics_025::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use quorate::cluster::{Cluster, Handle};
 
 use crate::fixture::{Deployment, alone, soon};
@@ -29,35 +26,6 @@ fn each_documented_metric_has_a_help_text_of_its_type() {
         described.insert(columns[..2].join(" "));
     }
     assert_eq!(Vec::from_iter(described.symmetric_difference(&documented)), [] as [&String; 0]);
-}
-
-/// A recorder for 0.25 that keeps the described names, and the sum of a store's proposals.
-#[derive(Clone, Default)]
-struct Newer {
-    described: Arc<Mutex<BTreeSet<String>>>,
-    proposals: Arc<AtomicU64>,
-}
-
-impl Recorder for Newer {
-    fn describe_counter(&self, name: KeyName, _: Option<Unit>, _: SharedString) {
-        self.described.lock().unwrap().insert(name.as_str().to_owned());
-    }
-
-    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-
-    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        let is_wanted = key.name() == PROPOSALS && key.labels().any(|label| label.key() == "group");
-        if is_wanted { Counter::from_arc(self.proposals.clone()) } else { Counter::noop() }
-    }
-
-    fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
-        Gauge::noop()
-    }
-
-    fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::noop()
-    }
 }
 
 /// A process has one global recorder, so a test that installs its own runs again in a new process. Returns
@@ -87,31 +55,8 @@ async fn write_once() {
 }
 
 #[tokio::test]
-async fn a_programs_recorder_for_0_25_gets_the_series_and_their_help() {
-    if !is_alone("telemetry::a_programs_recorder_for_0_25_gets_the_series_and_their_help") {
-        return;
-    }
-    let recorder = Newer::default();
-    assert!(metrics_025::set_global_recorder(recorder.clone()).is_ok());
-    quorate::telemetry::forward_to_metrics_0_25().unwrap();
-    write_once().await;
-    assert!(recorder.proposals.load(Ordering::Relaxed) > 0);
-    assert!(recorder.described.lock().unwrap().contains(PROPOSALS));
-    assert!(quorate::telemetry::forward_to_metrics_0_25().is_err());
-}
-
-#[test]
-fn forwarding_in_both_directions_is_refused() {
-    if !is_alone("telemetry::forwarding_in_both_directions_is_refused") {
-        return;
-    }
-    quorate::telemetry::forward_from_metrics_0_25().unwrap();
-    assert!(quorate::telemetry::forward_to_metrics_0_25().is_err());
-}
-
-#[tokio::test]
-async fn a_programs_recorder_for_0_24_gets_the_series_and_their_help() {
-    if !is_alone("telemetry::a_programs_recorder_for_0_24_gets_the_series_and_their_help") {
+async fn a_programs_recorder_gets_the_series_and_their_help() {
+    if !is_alone("telemetry::a_programs_recorder_gets_the_series_and_their_help") {
         return;
     }
     let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().install_recorder().unwrap();
@@ -121,17 +66,6 @@ async fn a_programs_recorder_for_0_24_gets_the_series_and_their_help() {
         text.contains(&format!("# HELP {PROPOSALS} ")) && text.contains(&format!("\n{PROPOSALS}{{")),
         "{text}"
     );
-    // The node has left the other version's recorder to the program too.
-    assert!(metrics_025::set_global_recorder(Newer::default()).is_ok());
-}
-
-#[tokio::test]
-async fn a_program_installs_its_recorder_for_0_25_after_the_start() {
-    if !is_alone("telemetry::a_program_installs_its_recorder_for_0_25_after_the_start") {
-        return;
-    }
-    write_once().await;
-    assert!(metrics_025::set_global_recorder(Newer::default()).is_ok());
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,7 +4,6 @@ pub mod crdt;
 pub mod error;
 pub mod handle;
 pub mod keyspace;
-#[cfg(feature = "procedures")]
 pub mod procedure;
 pub mod protocol;
 pub mod session;

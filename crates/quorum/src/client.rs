@@ -104,7 +104,6 @@ impl Client {
     }
 
     /// Returns a handle to a keyspace of linearizable registers with compare-and-set.
-    #[cfg(feature = "consensus")]
     pub fn consensus(&self, keyspace: impl Into<KeyspaceId>) -> crate::store::Consensus {
         crate::store::Consensus(self.handle(keyspace.into(), Kind::Plain(Manner::Consensus)))
     }

@@ -1,17 +1,6 @@
 // The first definition of a label wins, so an item whose feature is off links to the table of features.
-#![cfg_attr(not(feature = "analysis"), doc = "[`AnswerTimes`]: #features")]
-#![cfg_attr(not(feature = "analysis"), doc = "[`Levels`]: #features")]
-#![cfg_attr(not(feature = "backup"), doc = "[`storage::backup`]: #features")]
-#![cfg_attr(not(feature = "backup"), doc = "[`Store::backup`]: #features")]
-#![cfg_attr(not(all(feature = "backup", feature = "scan")), doc = "[`Store::backup_whole_store`]: #features")]
-#![cfg_attr(not(feature = "consensus"), doc = "[`Consensus`]: #features")]
 #![cfg_attr(not(feature = "failure-detector"), doc = "[`Builder::failure_detector`]: #features")]
-#![cfg_attr(not(feature = "procedures"), doc = "[`Builder::seed`]: #features")]
-#![cfg_attr(not(feature = "procedures"), doc = "[`Store::add_node`]: #features")]
-#![cfg_attr(not(feature = "procedures"), doc = "[`Store::remove_node`]: #features")]
-#![cfg_attr(not(feature = "procedures"), doc = "[`Store::repair`]: #features")]
 #![cfg_attr(not(feature = "redb"), doc = "[`Redb`]: #features")]
-#![cfg_attr(not(feature = "scan"), doc = "[`LastWriter::scan_range`]: #features")]
 #![cfg_attr(not(feature = "typed"), doc = "[`LastWriter::typed`]: #features")]
 #![cfg_attr(not(feature = "typed"), doc = "[`Typed`]: #features")]
 #![cfg_attr(not(feature = "wal"), doc = "[`HintsOnDisk`]: #features")]
@@ -85,7 +74,7 @@ mod node;
 #[cfg(feature = "driver")]
 mod store;
 
-#[cfg(all(feature = "backup", feature = "procedures"))]
+#[cfg(feature = "driver")]
 pub mod admin;
 #[cfg(feature = "driver")]
 pub mod client;
@@ -94,18 +83,15 @@ pub mod client;
 mod api;
 pub mod manual;
 
-#[cfg(feature = "procedures")]
 pub use api::procedure;
 pub use api::{crdt, error, handle, keyspace, protocol, session, status};
 pub use types::{config, level, view, wire};
 
 #[doc(inline)]
 pub use config::Config;
-#[cfg(all(feature = "driver", feature = "procedures"))]
+#[cfg(feature = "driver")]
 #[doc(inline)]
 pub use config::Seed;
-#[doc(hidden)]
-pub use config::Start;
 #[doc(inline)]
 pub use keyspace::Keyspace;
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.
@@ -118,11 +104,10 @@ pub use quorate_driver::Handle;
 pub use quorate_storage as storage;
 pub use quorate_storage::{KeyspaceId, MemoryStorage};
 #[cfg(feature = "driver")]
-pub use store::{Builder, Store};
+// For `quorate`.
+#[doc(hidden)]
+pub use store::KeyspaceConflict;
 #[cfg(feature = "driver")]
-#[doc(hidden)]
-pub use store::{KeyspaceConflict, QUORUM_PROTOCOL};
-#[doc(hidden)]
-pub use view::Member;
+pub use store::{Builder, Store};
 #[doc(inline)]
 pub use view::View;

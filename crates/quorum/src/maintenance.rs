@@ -20,7 +20,6 @@
 
 pub(crate) mod anti_entropy;
 pub(crate) mod cleanup;
-#[cfg(feature = "procedures")]
 pub(crate) mod procedure;
 pub(crate) mod record_repair;
 mod schedule;

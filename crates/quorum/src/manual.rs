@@ -43,7 +43,3 @@ pub mod design {}
 ///
 /// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod operations {}
-
-// The page is part of `operations` and `design`. The module stays, so that its path resolves.
-#[doc(hidden)]
-pub mod testing {}

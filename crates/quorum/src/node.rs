@@ -16,11 +16,10 @@
 pub(crate) mod catalog;
 mod control;
 mod dispatch;
-#[cfg(all(feature = "backup", feature = "scan"))]
+#[cfg(feature = "driver")]
 pub(crate) mod export;
 #[cfg(feature = "driver")]
 pub(crate) mod fitness;
-#[cfg(feature = "procedures")]
 mod procedures;
 mod reconfigure;
 pub(crate) mod recovery;
@@ -31,7 +30,6 @@ use std::hash::{Hash, Hasher};
 
 use quorate_core::{Core, Fingerprint, NodeId, StoreId, Time};
 
-#[cfg(feature = "procedures")]
 use crate::maintenance::procedure::Procedures;
 use crate::maintenance::state_transfer::{StateTransfer, TransferSource};
 use crate::maintenance::storage_scan::{Maintenance, Offers, StorageScan};
@@ -44,7 +42,7 @@ use crate::replication::membership::Membership;
 use crate::replication::peers::Peers;
 use crate::replication::replica::{Job, Replica};
 use crate::replication::scan::Scans;
-#[cfg(feature = "scan")]
+#[cfg(feature = "driver")]
 use crate::replication::scan::listing::Keys;
 #[cfg(feature = "driver")]
 use crate::types::envelope::addresses::Addresses;
@@ -52,7 +50,7 @@ use crate::types::envelope::compat;
 #[cfg(feature = "driver")]
 use crate::types::error::Error;
 use crate::types::io::{Input, Output};
-#[cfg(feature = "scan")]
+#[cfg(feature = "driver")]
 use crate::types::level::Level;
 use crate::types::message::Epoch;
 use crate::types::progress::Progress;
@@ -86,7 +84,6 @@ pub struct Node {
     maintenance: Maintenance,
     sweep: Sweep,
     scans: Scans,
-    #[cfg(feature = "procedures")]
     procedures: Procedures,
     /// The nodes that were forsaken before the first handshakes ended.
     forsaken_early: Vec<NodeId>,
@@ -96,7 +93,6 @@ pub struct Node {
     woken: Time,
     /// Whether the node has found a cluster behind its seed, and has neither become a member nor been
     /// removed.
-    #[cfg_attr(not(feature = "procedures"), expect(dead_code, reason = "only a procedure adds a node"))]
     is_joining: bool,
     /// When the peers that have failed the driver's probe may be asked again.
     #[cfg(feature = "driver")]
@@ -165,9 +161,7 @@ impl Node {
                 .into_iter()
                 .map(|(node, (_, at))| (node, at))
                 .collect(),
-            #[cfg(feature = "procedures")]
             procedures: self.procedures.progress(),
-            #[cfg(feature = "procedures")]
             irreplaceable: self
                 .procedures
                 .autopilot
@@ -179,7 +173,6 @@ impl Node {
     }
 
     /// Recent replica response times measured by this node.
-    #[cfg(feature = "analysis")]
     pub fn answer_times(&self) -> &crate::types::staleness::AnswerTimes {
         self.coordinator.answer_times()
     }
@@ -197,9 +190,8 @@ impl Node {
             && !self.membership.agreement.is_regaining_vote(&self.cx)
     }
 
-    /// Lowers the internal caps on queued work, so that a simulation can exceed them. It is not part of the
-    /// public API.
-    #[doc(hidden)]
+    /// Lowers the internal caps on queued work, so that a simulation can exceed them. A lower cap only slows
+    /// the work down.
     pub fn lower_caps(&mut self, max: usize) {
         self.cx.cap_max = max.max(1);
     }
@@ -222,7 +214,6 @@ impl Node {
         self.coordinator.wake(&mut self.cx);
         self.flush();
         self.wake_transfer();
-        #[cfg(feature = "procedures")]
         self.procedures.wake(&mut self.cx, &self.peers, &mut self.membership);
         self.complete_views();
         self.handoff.wake(&mut self.cx, &mut self.peers);
@@ -242,7 +233,7 @@ impl Node {
         self.peers.wake_marks(&mut self.cx);
         self.peers.recheck_claims(&mut self.cx);
         self.peers.switch_encoding(&mut self.cx);
-        #[cfg(feature = "scan")]
+        #[cfg(feature = "driver")]
         self.scans.wake(&mut self.cx);
     }
 
@@ -254,7 +245,7 @@ impl Node {
     }
 }
 
-#[cfg(feature = "scan")]
+#[cfg(feature = "driver")]
 impl Node {
     /// Starts a key listing. Its result appears in [`finished_lists`](Self::finished_lists) under the
     /// returned ID.
@@ -393,9 +384,8 @@ impl Core for Node {
             self.maintenance.repair.schedule.deadline(),
             self.maintenance.cleanup.deadline(&self.cx),
             self.sweep.deadline(&self.cx, &self.maintenance),
-            #[cfg(feature = "scan")]
+            #[cfg(feature = "driver")]
             self.scans.deadline(),
-            #[cfg(feature = "procedures")]
             self.procedures.deadline(),
         ];
         deadlines.into_iter().flatten().min()

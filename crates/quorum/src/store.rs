@@ -20,15 +20,11 @@ mod keyspaces;
 mod lifecycle;
 
 mod drain;
-#[cfg(feature = "procedures")]
 mod procedures;
 
-#[cfg(all(feature = "backup", feature = "scan"))]
 pub(crate) mod export;
 
-#[cfg(feature = "backup")]
 mod backup;
-#[cfg(feature = "backup")]
 mod verify;
 
 mod members;
@@ -37,7 +33,6 @@ mod commands;
 mod conflicts;
 mod detector;
 mod disk;
-#[cfg(feature = "procedures")]
 mod formation;
 pub(crate) mod handle;
 mod host;
@@ -45,7 +40,6 @@ mod host;
 mod metrics;
 mod outage;
 pub(crate) mod remote;
-#[cfg(feature = "scan")]
 pub(crate) mod scan;
 mod seeds;
 mod server;
@@ -70,7 +64,6 @@ use self::commands::Command;
 pub use self::conflicts::KeyspaceConflict;
 use self::detector::Detector;
 use self::host::{Request, StoreHost};
-#[cfg(feature = "consensus")]
 pub use self::keyspaces::consensus::{Changed, Consensus};
 pub use self::keyspaces::{Causal, LastWriter, Register, Siblings};
 use self::remote::ClientError;
@@ -117,15 +110,12 @@ pub(crate) struct Shared {
     pub(crate) unfit: watch::Receiver<Option<&'static str>>,
     pub(crate) view: watch::Receiver<View>,
     pub(crate) is_ready: watch::Receiver<bool>,
-    #[cfg(feature = "analysis")]
     pub(crate) times: watch::Receiver<crate::types::staleness::AnswerTimes>,
     pub(crate) progress: watch::Receiver<Progress>,
-    #[cfg(feature = "backup")]
     pub(crate) source: quorate_storage::internal::Source,
     pub(crate) keyspaces: BTreeMap<KeyspaceId, Keyspace>,
     pub(crate) operation_max: Duration,
     /// The greatest replication factor with which a record fits in a message.
-    #[cfg(feature = "procedures")]
     pub(crate) replicas_max: u8,
     /// Whether the cluster writes self-describing values, once that is known.
     pub(crate) self_describing: watch::Receiver<Option<bool>>,
@@ -143,7 +133,6 @@ impl Store {
     }
 
     fn unhealthy(&self, reason: &'static str) -> Unhealthy {
-        #[cfg(feature = "procedures")]
         if let Some(remedy) = self.remedy_for_lost_members(reason) {
             return Unhealthy::new(format!("{reason}; {remedy}"));
         }

@@ -21,13 +21,11 @@ pub mod level;
 pub(crate) mod merging;
 pub(crate) mod message;
 pub(crate) mod operation;
-#[cfg(feature = "procedures")]
 pub(crate) mod procedure;
 pub(crate) mod progress;
 pub(crate) mod record;
 mod roster;
 pub(crate) mod session;
-#[cfg(feature = "analysis")]
 pub(crate) mod staleness;
 pub(crate) mod tally;
 pub(crate) mod version;

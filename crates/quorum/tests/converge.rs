@@ -5,13 +5,13 @@ use std::time::Duration;
 use crate::cluster::{CAUSAL, CONSENSUS, LATEST, MERGED, REGISTER, SansIoCluster, bytes, key, plain};
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
-use quorate_quorum::config::{AntiEntropy, HandOff, HintLimits, Repair};
+use quorate_quorum::config::{AntiEntropy, HandOff, HintLimits, Repair, Start};
 use quorate_quorum::hints::{Delivery, HintLog, HintsInMemory, Shelf};
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::{Action, Body, Change, Done, Node};
 use quorate_quorum::session::Token;
 use quorate_quorum::status::Event;
-use quorate_quorum::{Config, Level, Start, wire};
+use quorate_quorum::{Config, Level, wire};
 use quorate_storage::{Key, KeyspaceId, Recovered};
 
 const EVERY: Duration = Duration::from_millis(500);
@@ -460,7 +460,8 @@ fn polling_skips_hints_that_are_not_due() {
 #[test]
 fn hints_on_disk_survive_a_crash() {
     use quorate_quorum::hints::HintsOnDisk;
-    use quorate_wal::{Config, CrashFates, Log, SimulatedDisk};
+    use quorate_wal::simulated::CrashFates;
+    use quorate_wal::{Config, Log, SimulatedDisk};
     let disk = SimulatedDisk::new(7);
     let open = || {
         let log = Log::with_disk(disk.clone(), Config::with_segment_bytes(16_384)).expect("it opens");

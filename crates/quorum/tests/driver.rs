@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId, Outcome, StoreId};
-use quorate_quorum::Keyspace;
+use quorate_quorum::config::Start;
 use quorate_quorum::error::{Error, KeyspaceError, Refusal, StartError, StopReason, StoreError};
 use quorate_quorum::keyspace::{Context, Manner};
-use quorate_quorum::{Config, Level, Member, Start, Store, View};
+use quorate_quorum::view::Member;
+use quorate_quorum::{Config, Keyspace, Level, Store, View};
 use quorate_storage::{Key, KeyspaceId, MemoryStorage, SimulatedStorage, Storage};
-use quorate_transport::{MemoryNetwork, MemoryTransport, Transport};
+use quorate_transport::memory::MemoryTransport;
+use quorate_transport::{MemoryNetwork, Transport};
 
 const CARTS: KeyspaceId = KeyspaceId::new(1);
 const NAMES: KeyspaceId = KeyspaceId::new(2);
@@ -84,7 +86,7 @@ async fn a_cluster_that_was_not_bootstrapped_reports_it() {
     for node in 1..=3 {
         let config = Config { start: Start::Join, ..config(node, 3) };
         let transport = Arc::new(network.join(NodeId::new(node)));
-        stores.push(Store::start(transport, MemoryStorage::drawn().unwrap(), config).await.unwrap());
+        stores.push(Store::start(transport, MemoryStorage::random().unwrap(), config).await.unwrap());
     }
     let expected = StoreError::Failed(Error::Refused(Refusal::Filling));
     let (carts, names) = (stores[0].causal(CARTS).unwrap(), stores[0].last_writer(NAMES).unwrap());
@@ -373,7 +375,7 @@ async fn both_sides_of_a_partition_take_causal_writes_at_one_and_lose_none() {
     let carts = |node| cluster.store(node).causal(CARTS).unwrap();
     carts(1).at(Level::ONE).put("alice", "a book", &Context::default()).await.expect("node 1 is an owner");
     carts(3).at(Level::ONE).put("alice", "a pen", &Context::default()).await.expect("node 3 is one, too");
-    cluster.network.mend_all();
+    cluster.network.heal_all();
     let read = carts(2).at(Level::ALL).get("alice").await.unwrap();
     assert_eq!(read.values.len(), 2);
 }

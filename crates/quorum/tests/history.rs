@@ -6,13 +6,14 @@ use std::time::Duration;
 use crate::cluster::{CONSENSUS, LATEST, REGISTER, SansIoCluster, bytes, key, plain};
 use bytes::Bytes;
 use quorate_core::Outcome;
+use quorate_quorum::Level;
+use quorate_quorum::config::Start;
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::{Action, Change, Done};
 use quorate_quorum::status::Event;
-use quorate_quorum::{Level, Start};
-use quorate_sim::check::{
-    Budget, Call, CasRegister, History, OperationId, Value, Verdict, linearizable, minimal, picture,
-};
+use quorate_sim::check::history::OperationId;
+use quorate_sim::check::models::CasRegister;
+use quorate_sim::check::{Budget, Call, History, Value, Verdict, linearizable, minimal, picture};
 use quorate_storage::{Key, KeyspaceId};
 
 fn value(read: Option<&Bytes>) -> Value {

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_core::NodeId;
+use quorate_quorum::Level;
 use quorate_quorum::keyspace::{Context, Manner};
 use quorate_quorum::level::{Levels, Shape};
 use quorate_quorum::session::Token;
-use quorate_quorum::view::{Strategy as _, Zone, ZonedRendezvous};
-use quorate_quorum::{Level, Member};
+use quorate_quorum::view::{Member, Strategy as _, Zone, ZonedRendezvous};
 use quorate_storage::{Key, KeyspaceId};
 
 /// The zone of each replica.

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use crate::cluster::{CONSENSUS, LATEST, SansIoCluster, bytes, key, plain};
 use quorate_core::{NodeId, StoreId};
+use quorate_quorum::config::Start;
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::{Action, Body, Change, Done, Epoch, Input, Message};
 use quorate_quorum::status::Event;
-use quorate_quorum::{Level, Member, Start, View};
+use quorate_quorum::view::Member;
+use quorate_quorum::{Level, View};
 
 fn member(node: u64) -> Member {
     Member::new(NodeId::new(node))

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use crate::cluster::{LATEST, SansIoCluster, bytes, key, plain};
 use quorate_core::NodeId;
+use quorate_quorum::config::Start;
 use quorate_quorum::error::Error;
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::{Action, Input};
-use quorate_quorum::view::Placed;
-use quorate_quorum::{Config, Level, Member, Start};
+use quorate_quorum::view::{Member, Placed};
+use quorate_quorum::{Config, Level};
 use quorate_ring::Ring;
 use quorate_storage::Key;
 

@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_clocks::{HybridStamp, VersionVector};
+use quorate_clocks::VersionVector;
+use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::{BootId, NodeId, StoreId};
 use quorate_quorum::error::Refusal;
 use quorate_quorum::keyspace::Manner;
 use quorate_quorum::protocol::{Answer, Ask, Body, CallId, Epoch, Message, Ordinal, Roster, Say};
 use quorate_quorum::session::Dependencies;
-use quorate_quorum::view::Zone;
-use quorate_quorum::{Member, View, wire};
+use quorate_quorum::view::{Member, Zone};
+use quorate_quorum::{View, wire};
 use quorate_storage::{Key, KeyspaceId};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -156,7 +156,7 @@ pub trait Storage: Send + 'static {
 /// A batch of storage changes. Its fields take effect in declaration order.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Write {
-    /// The ID to report in [`Input::Persisted`](crate::Input::Persisted).
+    /// The ID to report in [`Input::Persisted`](crate::engine::Input::Persisted).
     pub id: WriteId,
     /// The hard state, written atomically. It comes first, so that no entry is durable before its term.
     pub hard_state: Option<HardState>,

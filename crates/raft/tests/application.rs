@@ -15,7 +15,8 @@ mod versions;
 
 use std::time::Duration;
 
-use quorate_raft::{Event, Node, StateMachine, Status};
+use quorate_raft::status::{Event, Status};
+use quorate_raft::{Node, StateMachine};
 use tokio::sync::broadcast::Receiver;
 
 use crate::driver::cluster::soon;

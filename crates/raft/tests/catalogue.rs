@@ -4,7 +4,9 @@ mod net;
 
 use quorate_core::Rng;
 use quorate_raft::engine::{AdminRequest, EngineInput, Envelope};
-use quorate_raft::{Change, Config, Payload, wire};
+use quorate_raft::members::Change;
+use quorate_raft::wire::Payload;
+use quorate_raft::{Config, wire};
 
 use self::net::Net;
 

@@ -16,8 +16,10 @@ use std::time::Duration;
 
 use quorate_raft::client::{Client, Queryable, Server, ServerConfig};
 use quorate_raft::feed::Source;
-use quorate_raft::{ApplyContext, Config, Handle, Memory, Node, SerdeStateMachine};
-use quorate_transport::{Cut, Faults, Faulty, MemoryNetwork};
+use quorate_raft::storage::Memory;
+use quorate_raft::{ApplyContext, Config, Handle, Node, SerdeStateMachine};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::faulty::{Cut, Faults, Faulty};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 

@@ -1,7 +1,7 @@
 //! The storage conformance kit, run on the built-in storages.
 
 use quorate_raft::conformance::{self, Subject};
-use quorate_raft::{Memory, StorageError};
+use quorate_raft::storage::{Memory, StorageError};
 
 struct InMemory {
     memory: Memory,
@@ -34,8 +34,11 @@ mod on_disk {
     use std::fs;
 
     use bytes::Bytes;
-    use quorate_raft::{Entry, EntryId, EntryPayload, Log, Storage, Write};
-    use quorate_wal::{Config, CrashFates, Directory, SimulatedDisk, Tear};
+    use quorate_raft::Log;
+    use quorate_raft::storage::{Entry, EntryId, EntryPayload, Storage, Write};
+    use quorate_wal::disk::Directory;
+    use quorate_wal::simulated::{CrashFates, Tear};
+    use quorate_wal::{Config, SimulatedDisk};
     use tempfile::TempDir;
 
     use super::*;

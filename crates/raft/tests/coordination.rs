@@ -5,11 +5,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_core::Rng;
+use quorate_raft::config::Draws;
 use quorate_raft::coordination::{Coordinator, Lease, LockError, LockTable};
-use quorate_raft::{
-    BootId, Change, Config, Draws, Memory, MemoryHub, Node, ProposeError, ReadError, RoleKind,
-};
-use quorate_transport::{Faults, Faulty, MemoryNetwork};
+use quorate_raft::engine::BootId;
+use quorate_raft::links::MemoryHub;
+use quorate_raft::members::Change;
+use quorate_raft::status::RoleKind;
+use quorate_raft::storage::Memory;
+use quorate_raft::{Config, Node, ProposeError, ReadError};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::faulty::{Faults, Faulty};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 

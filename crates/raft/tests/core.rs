@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, StoreId, Time};
-use quorate_raft::engine::{EngineInput, EngineOutput, Envelope};
-use quorate_raft::{
-    Config, EntryPayload, Input, Output, ProposalId, ProposeError, ReadId, Recovered, RoleKind,
-};
+use quorate_raft::engine::{EngineInput, EngineOutput, Envelope, Input, Output, ProposalId, ReadId};
+use quorate_raft::status::RoleKind;
+use quorate_raft::storage::{EntryPayload, Recovered};
+use quorate_raft::{Config, ProposeError};
 
 use crate::scripts::any_core::{AnyCore, Kind, on_both};
 

@@ -13,10 +13,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster::{MemoryGroup, POISON, command, soon};
 use quorate_core::{BootId, ClusterId, NodeId, Outcome};
-use quorate_raft::{
-    Config, Draws, Memory, MemoryHub, Node, ProposeError, ReadError, RestoreError, RoleKind, StartError,
-    StateMachine, StopReason, Storage, StorageError, TransportGroups, Write,
-};
+use quorate_raft::config::Draws;
+use quorate_raft::error::StartError;
+use quorate_raft::links::{MemoryHub, TransportGroups};
+use quorate_raft::state_machine::RestoreError;
+use quorate_raft::status::{RoleKind, StopReason};
+use quorate_raft::storage::{Memory, Storage, StorageError, Write};
+use quorate_raft::{Config, Node, ProposeError, ReadError, StateMachine};
 use quorate_transport::{MemoryNetwork, Transport};
 use storages::{Blocking, Slow};
 

@@ -11,11 +11,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use quorate_raft::storage::HealthCheck;
-use quorate_raft::{
-    BootId, Config, Draws, Log, Memory, MemoryHub, Node, RecoveryError, StartError, StateMachine, StopReason,
-    Storage, StorageError, force_recover,
-};
+use quorate_raft::config::Draws;
+use quorate_raft::engine::BootId;
+use quorate_raft::error::StartError;
+use quorate_raft::links::MemoryHub;
+use quorate_raft::recovery::{RecoveryError, force_recover};
+use quorate_raft::status::StopReason;
+use quorate_raft::storage::{HealthCheck, Memory, Storage, StorageError};
+use quorate_raft::{Config, Log, Node, StateMachine};
 
 use crate::driver::cluster::{Journal, command, soon};
 
@@ -131,19 +134,24 @@ async fn nodes_stop_when_their_directory_is_deleted() {
 struct Checked(Memory, HealthCheck);
 
 impl Storage for Checked {
-    fn recover(&mut self) -> Result<quorate_raft::Recovered, StorageError> {
+    fn recover(&mut self) -> Result<quorate_raft::storage::Recovered, StorageError> {
         self.0.recover()
     }
-    fn write(&mut self, write: &quorate_raft::Write) -> Result<(), StorageError> {
+    fn write(&mut self, write: &quorate_raft::storage::Write) -> Result<(), StorageError> {
         self.0.write(write)
     }
     fn sync(&mut self) -> Result<(), StorageError> {
         self.0.sync()
     }
-    fn entries(&mut self, from: u64, to: u64, max: usize) -> Result<Vec<quorate_raft::Entry>, StorageError> {
+    fn entries(
+        &mut self,
+        from: u64,
+        to: u64,
+        max: usize,
+    ) -> Result<Vec<quorate_raft::storage::Entry>, StorageError> {
         self.0.entries(from, to, max)
     }
-    fn snapshot(&mut self) -> Result<Option<quorate_raft::Snapshot>, StorageError> {
+    fn snapshot(&mut self) -> Result<Option<quorate_raft::storage::Snapshot>, StorageError> {
         self.0.snapshot()
     }
     fn health_check(&self) -> Option<HealthCheck> {

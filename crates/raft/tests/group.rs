@@ -3,8 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_raft::{BootId, Config, Draws, Log, MemoryHub, Node, StartError, StateMachine};
-use quorate_wal::{CrashFates, SimulatedDisk};
+use quorate_raft::config::Draws;
+use quorate_raft::engine::BootId;
+use quorate_raft::error::StartError;
+use quorate_raft::links::MemoryHub;
+use quorate_raft::{Config, Log, Node, StateMachine};
+use quorate_wal::SimulatedDisk;
+use quorate_wal::simulated::CrashFates;
 
 use crate::driver::cluster::soon;
 

@@ -8,11 +8,11 @@ mod retention;
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
+use quorate_raft::error::StartError;
+use quorate_raft::state_machine::{Bytes, RestoreError, SnapshotWriter};
 use quorate_raft::status::Availability;
-use quorate_raft::{
-    Bytes, Config, ProposeError, ReadError, RestoreError, SnapshotWriter, StartError, StateMachine, Storage,
-    StorageError,
-};
+use quorate_raft::storage::{Storage, StorageError};
+use quorate_raft::{Config, ProposeError, ReadError, StateMachine};
 use quorate_wal::SimulatedDisk;
 use tokio::task::yield_now;
 
@@ -97,7 +97,7 @@ async fn a_damaged_or_missing_part_stops_the_start() {
         let (disk, part) = (&group.disks[&id], parts(&group.disks[&id]).remove(3));
         match id {
             2 => assert!(disk.flip_bit(&part, 8_000)),
-            _ => quorate_wal::Disk::remove(disk, &part).unwrap(),
+            _ => quorate_wal::disk::Disk::remove(disk, &part).unwrap(),
         }
         let started = group.start(id, Journal::default()).await;
         assert!(matches!(started, Err(StartError::Storage(StorageError::Damaged(_)))), "{started:?}");
@@ -201,11 +201,14 @@ async fn alone(machine: Register, tune: fn(&mut Config)) -> quorate_raft::Node<R
     let mut config = Config::new(1);
     single(&mut config);
     tune(&mut config);
-    let (links, draws) =
-        (Arc::new(quorate_raft::MemoryHub::new().links(1)), quorate_raft::Draws { boot: 1.into(), seed: 1 });
-    let node = quorate_raft::Node::start_with(config, quorate_raft::Memory::new(1), machine, links, draws)
-        .await
-        .expect("the node runs");
+    let (links, draws) = (
+        Arc::new(quorate_raft::links::MemoryHub::new().links(1)),
+        quorate_raft::config::Draws { boot: 1.into(), seed: 1 },
+    );
+    let node =
+        quorate_raft::Node::start_with(config, quorate_raft::storage::Memory::new(1), machine, links, draws)
+            .await
+            .expect("the node runs");
     node.propose("first").await.expect("the node runs");
     tokio::time::sleep(Duration::from_secs(1)).await;
     node

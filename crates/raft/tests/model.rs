@@ -1,4 +1,4 @@
-//! Exhaustive breadth-first model checking of the real core in a small scope, with [`quorate_sim::Explorer`].
+//! Exhaustive breadth-first model checking of the real core in a small scope, with [`quorate_sim::explore::Explorer`].
 //!
 //! There are three nodes, each with a disk. A sent message may arrive at any time, any number of times, or
 //! never. A timer may fire at any time, and a leader may take a proposal. A node may crash, also between a
@@ -21,13 +21,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, Fingerprint, NodeId, StoreId, Time};
-use quorate_raft::engine::{EngineInput, EngineOutput, Envelope};
-use quorate_raft::status::Status;
-use quorate_raft::{
-    Config, Entry, EntryId, EntryPayload, HardState, Index, Input, Output, Payload, ProposalId, Recovered,
-    RoleKind, Term, TermRun, Write, wire,
+use quorate_raft::engine::{EngineInput, EngineOutput, Envelope, Input, Output, ProposalId};
+use quorate_raft::status::{RoleKind, Status};
+use quorate_raft::storage::{
+    Entry, EntryId, EntryPayload, HardState, Index, Recovered, Term, TermRun, Write,
 };
-use quorate_sim::{Action, Event, Explored, Explorer, Node, Scene, Start, Violation};
+use quorate_raft::wire::Payload;
+use quorate_raft::{Config, wire};
+use quorate_sim::explore::{Explored, Explorer, Scene};
+use quorate_sim::node::Start;
+use quorate_sim::{Action, Event, Node, Violation};
 
 use crate::scripts::any_core::{AnyCore, Kind};
 

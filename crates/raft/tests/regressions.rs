@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, StoreId, Time};
-use quorate_raft::engine::EngineOutput;
-use quorate_raft::{
-    Config, EntryId, Event, Input, Message, Output, Payload, ProposalId, ProposeError, Recovered, RoleKind,
-    SnapshotMeta, SnapshotProgress, Standing, TermRun, WriteId,
-};
+use quorate_raft::engine::{EngineOutput, Input, Output, ProposalId};
+use quorate_raft::status::{Event, RoleKind};
+use quorate_raft::storage::{EntryId, Recovered, SnapshotMeta, Standing, TermRun, WriteId};
+use quorate_raft::wire::{Message, Payload, SnapshotProgress};
+use quorate_raft::{Config, ProposeError};
 
 use crate::scripts::any_core::{AnyCore, Kind, on_both};
 
@@ -272,7 +272,7 @@ fn an_unrequested_read_round_confirms_nothing() {
         let term = leader.raft.status().term;
         leader.from(PEER, message(term, Payload::HeartbeatReply { round: u64::MAX, last: 2 }));
         leader.from(PEER, message(term, Payload::AppendAccepted { matched: 2 }));
-        leader.handle(Input::Read { id: quorate_raft::ReadId(1) });
+        leader.handle(Input::Read { id: quorate_raft::engine::ReadId(1) });
         assert!(!leader.outputs.iter().any(|output| matches!(output, Output::ReadReady { .. })));
         leader.from(PEER, message(term, Payload::HeartbeatReply { round: 1, last: 2 }));
         assert!(leader.outputs.iter().any(|output| matches!(output, Output::ReadReady { .. })));

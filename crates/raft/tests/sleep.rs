@@ -5,9 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use quorate_raft::{
-    BootId, Change, Config, Draws, Memory, MemoryHub, Node, NodeId, RoleKind, TransportGroups,
-};
+use quorate_raft::config::Draws;
+use quorate_raft::engine::BootId;
+use quorate_raft::links::{MemoryHub, TransportGroups};
+use quorate_raft::members::Change;
+use quorate_raft::status::RoleKind;
+use quorate_raft::storage::Memory;
+use quorate_raft::{Config, Node, NodeId};
 use quorate_test_support::transport::{Forward, Wrapper};
 use quorate_transport::MemoryNetwork;
 use tokio::time::{Instant, sleep};

@@ -5,9 +5,9 @@ use std::hash::Hasher;
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_core::{BootId, Fingerprint, NodeId, Rng, StoreId};
-use quorate_raft::wire::{WireError, decode, decode_envelope, encode, encode_envelope};
-use quorate_raft::{
-    Entry, EntryId, EntryPayload, Membership, Message, Payload, SnapshotMeta, SnapshotProgress, Standing,
+use quorate_raft::storage::{Entry, EntryId, EntryPayload, Membership, SnapshotMeta, Standing};
+use quorate_raft::wire::{
+    Message, Payload, SnapshotProgress, WireError, decode, decode_envelope, encode, encode_envelope,
 };
 
 fn bytes_of(message: &Message) -> Bytes {

@@ -8,13 +8,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::{ClusterId, NodeId};
 use quorate_replication::multi_leader::{self, Site};
-use quorate_replication::storage::RedbOptions;
-use quorate_replication::{
-    ClusterId, Config, Key, KeyspaceId, Member, NodeId, Redb, Start, StopReason, Storage, Store, View, Write,
-};
+use quorate_replication::quorum::Store;
+use quorate_replication::quorum::config::{Config, Start};
+use quorate_replication::quorum::error::StopReason;
+use quorate_replication::quorum::view::{Member, View};
+use quorate_replication::storage::{Key, KeyspaceId, Redb, RedbOptions, Storage, Write};
 use quorate_test_support::warnings::Warnings;
-use quorate_transport::{MemoryNetwork, MemoryTransport};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::memory::MemoryTransport;
 use tokio::time::timeout;
 
 const KEYSPACE: KeyspaceId = KeyspaceId::new(100);
@@ -93,7 +96,7 @@ async fn space_comes_back(count: u32, bytes: usize) {
     tokio::time::sleep(Duration::from_secs(30)).await;
     site.put("key", "value").await.unwrap();
     fs::copy(&path, &compacted).unwrap();
-    redb::Database::open(&compacted).unwrap().compact().unwrap();
+    redb::Database::open(&compacted).unwrap().compact(redb::CompactionMode::Balanced).unwrap();
     let sizes = (full, size(&path), size(&compacted));
     assert!(sizes.1 < sizes.0 / 3 && sizes.1 < 3 * sizes.2, "{sizes:?}");
     site.shutdown().await;

@@ -9,15 +9,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId, Outcome, StoreId};
 use quorate_replication::multi_leader::{self, Conflicts, Site};
+use quorate_replication::quorum;
+use quorate_replication::quorum::Store;
+use quorate_replication::quorum::error::{StartError, StopReason};
+use quorate_replication::quorum::keyspace::Keyspace;
+use quorate_replication::quorum::view::{Member, View};
 use quorate_replication::single_leader::{
     Acknowledge, Change, Config, Error, Event, Freshness, Promotion, Replica, SINGLE_LEADER_PROTOCOL,
 };
-use quorate_replication::{
-    self as quorums, Keyspace, KeyspaceId, Member, SimulatedStorage, StartError, StopReason, StorageError,
-    Store, Tenant, View,
-};
+use quorate_replication::storage::{KeyspaceId, SimulatedStorage, StorageError, Tenant};
 use quorate_test_support::warnings::Warnings;
-use quorate_transport::{MemoryConfig, MemoryNetwork, MemoryTransport};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::memory::{MemoryConfig, MemoryTransport};
 
 fn join(network: &MemoryNetwork, node: u64) -> Arc<MemoryTransport> {
     Arc::new(network.join(NodeId::new(node)))
@@ -115,7 +118,7 @@ async fn a_returning_leader_reports_its_lost_writes() {
     network.cut(NodeId::new(1), NodeId::new(2));
     let mark = old.put("a", "2").await.unwrap();
     new.promote(Promotion::Forced).await.unwrap();
-    network.mend(NodeId::new(1), NodeId::new(2));
+    network.heal(NodeId::new(1), NodeId::new(2));
     let status = old.until(|status| status.is_full && status.last.epoch.number == 2).await.unwrap();
     assert_eq!(status.leader, Some(NodeId::new(2)));
     assert_eq!(*lost.lock().unwrap(), [Change::put("a", "2")]);
@@ -172,7 +175,7 @@ async fn sites_accept_writes_during_a_partition_and_converge() {
     first.put("cart", "book").await.unwrap();
     tokio::time::sleep(Duration::from_millis(5)).await;
     second.put("cart", "pen").await.unwrap();
-    network.mend(NodeId::new(1), NodeId::new(2));
+    network.heal(NodeId::new(1), NodeId::new(2));
     tokio::time::sleep(Duration::from_secs(5)).await;
     let seen = first.read("cart").await.unwrap();
     assert_eq!((seen.values.len(), second.read("cart").await.unwrap().values), (2, seen.values.clone()));
@@ -232,7 +235,7 @@ async fn a_replaced_leader_does_not_confirm_its_leadership() {
     let refused = nodes[0].promote(Promotion::Lossless).await;
     assert_eq!(refused, Err(Error::Unfenced { fenced: 0, needed: 1 }));
     let promotion = nodes[0].promote(Promotion::Lossless);
-    let (refused, ()) = tokio::join!(promotion, async { network.mend_all() });
+    let (refused, ()) = tokio::join!(promotion, async { network.heal_all() });
     assert_eq!(refused, Err(Error::Outbid));
 }
 
@@ -269,8 +272,8 @@ async fn storage_with_another_owner_is_refused() {
     let site =
         |disk: usize| Site::start(join(&network, 1), disks[disk].clone(), multi_leader::Config::new(1));
     let store = |disk: usize| {
-        let mut config = quorums::Config::new(NodeId::new(1), View::new(1, [Member::new(NodeId::new(1))]));
-        config.start = quorums::Start::Found;
+        let mut config = quorum::Config::new(NodeId::new(1), View::new(1, [Member::new(NodeId::new(1))]));
+        config.start = quorum::config::Start::Found;
         let config = config.keyspace(keys, Keyspace::LAST_WRITER);
         Store::start(join(&network, 1), disks[disk].clone(), config)
     };
@@ -336,7 +339,7 @@ async fn a_write_in_a_weaker_mode_can_be_lost_and_that_is_logged() {
         nodes[0].acknowledged(Acknowledge::Asynchronous).put("b", "secret").await.unwrap();
     }
     nodes[1].promote(Promotion::Lossless).await.unwrap();
-    network.mend_all();
+    network.heal_all();
     nodes[0].until(|status| status.is_full && status.last.epoch.number == 2).await.unwrap();
     assert_eq!(nodes[0].read(["a", "b"]).await.unwrap().0, [text("1"), None]);
     // Repeated warnings are logged at powers of two.

@@ -2,13 +2,15 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_clocks::{Dot, HybridStamp, VersionVector};
+use quorate_clocks::hybrid::HybridStamp;
+use quorate_clocks::{Dot, VersionVector};
 use quorate_core::{BootId, Core, NodeId, StoreId, Time};
-use quorate_replication::Key;
-use quorate_replication::single_leader::{
-    Base, Body, Config, Epoch, Event, Input, Mark, Message, Node, Output, Recovered, Run, Wanted,
+use quorate_replication::quorum::wire::WireError;
+use quorate_replication::single_leader::protocol::{
+    Base, Body, Input, Message, Node, Output, Recovered, Run, Wanted,
 };
-use quorate_replication::wire::WireError;
+use quorate_replication::single_leader::{Config, Epoch, Event, Mark};
+use quorate_replication::storage::Key;
 use quorate_replication::{multi_leader as multi, single_leader as single};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -79,22 +81,28 @@ fn multis() -> Vec<(&'static str, Bytes)> {
     let dot = |actor, counter| Dot::new(StoreId::new(actor), counter).expect("in range");
     let version = |dot, value| multi::Version { dot, stamp: HybridStamp::from_u64(77), value };
     let versions = vec![version(dot(1, 2), Some(text("value"))), version(dot(2, 4), None)];
-    let records = vec![(text("key"), multi::Record { context: known.clone(), versions })];
-    let place = multi::Place {
+    let records = vec![(text("key"), multi::protocol::Record { context: known.clone(), versions })];
+    let place = multi::protocol::Place {
         store: StoreId::new(5),
         scope: multi::Scope::prefixes(["eu/", "us/"]),
         position: 9,
         cursor: None,
     };
-    let part = multi::Place { cursor: Some(text("m")), ..place.clone() };
+    let part = multi::protocol::Place { cursor: Some(text("m")), ..place.clone() };
     let messages = [
         (
             "first pull",
-            multi::Message::Pull { call: 1, place: None, known: known.clone(), hold: true, settles: 0 },
+            multi::protocol::Message::Pull {
+                call: 1,
+                place: None,
+                known: known.clone(),
+                hold: true,
+                settles: 0,
+            },
         ),
         (
             "pull",
-            multi::Message::Pull {
+            multi::protocol::Message::Pull {
                 call: 1,
                 place: Some(part.clone()),
                 known: known.clone(),
@@ -104,7 +112,7 @@ fn multis() -> Vec<(&'static str, Bytes)> {
         ),
         (
             "changes",
-            multi::Message::Changes {
+            multi::protocol::Message::Changes {
                 call: 2,
                 place,
                 behind: 6,
@@ -114,10 +122,16 @@ fn multis() -> Vec<(&'static str, Bytes)> {
         ),
         (
             "part",
-            multi::Message::Part { call: 3, place: part, from: text("a"), records: records.clone(), known },
+            multi::protocol::Message::Part {
+                call: 3,
+                place: part,
+                from: text("a"),
+                records: records.clone(),
+                known,
+            },
         ),
-        ("fetch", multi::Message::Fetch { call: 4, keys: vec![text("a"), text("b")] }),
-        ("fetched", multi::Message::Fetched { call: 4, records }),
+        ("fetch", multi::protocol::Message::Fetch { call: 4, keys: vec![text("a"), text("b")] }),
+        ("fetched", multi::protocol::Message::Fetched { call: 4, records }),
     ];
     messages.into_iter().map(|(name, message)| (name, multi::wire::encode(&message))).collect()
 }
@@ -229,8 +243,8 @@ proptest! {
         let mut call = None;
         while let Some(output) = node.poll() {
             match output {
-                Output::Work(quorate_replication::Work::Persist { id, .. }) => {
-                    node.handle(Time::ZERO, Input::Finished(quorate_replication::Finished::Persisted(id)));
+                Output::Work(quorate_replication::storage::io::Work::Persist { id, .. }) => {
+                    node.handle(Time::ZERO, Input::Finished(quorate_replication::storage::io::Finished::Persisted(id)));
                 }
                 Output::Send { message: Message { body: Body::Pull { call: asked, .. }, .. }, .. } => call = Some(asked),
                 _ => {}

@@ -5,9 +5,14 @@ use std::time::Duration;
 
 use quorate_core::{ClusterId, NodeId, StoreId};
 use quorate_replication::multi_leader::{self, Site};
+use quorate_replication::quorum::Store;
+use quorate_replication::quorum::config::{Config, Start};
+use quorate_replication::quorum::keyspace::Keyspace;
+use quorate_replication::quorum::view::{Member, View};
 use quorate_replication::single_leader::{self, Freshness, Replica};
-use quorate_replication::{Config, Keyspace, KeyspaceId, Member, MemoryStorage, Start, Store, View};
-use quorate_transport::{MemoryNetwork, MemoryTransport};
+use quorate_replication::storage::{KeyspaceId, MemoryStorage};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::memory::MemoryTransport;
 use tokio::sync::oneshot;
 use tokio::time::{advance, sleep};
 

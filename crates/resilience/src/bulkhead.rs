@@ -458,7 +458,3 @@ impl fmt::Debug for Bulkhead {
         write!(f, "Bulkhead({} of {})", self.in_use(), self.limit())
     }
 }
-
-// The name of earlier releases.
-#[doc(hidden)]
-pub use self::line::QueuedBulkhead as BulkheadLine;

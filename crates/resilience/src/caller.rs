@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// The tenant and priority of a call. Admission policies use it, and the operation receives it in
-/// [`CallContext`](crate::CallContext).
+/// [`CallContext`](crate::pipeline::CallContext).
 ///
 /// ```
 /// use quorate_resilience::{Caller, Priority};
@@ -14,14 +14,14 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
 #[non_exhaustive]
 pub struct Caller {
-    /// Load-shedding priority for [`AdaptiveLimiter`](crate::AdaptiveLimiter) and
-    /// [`LoadShedder`](crate::LoadShedder). Default: the highest.
+    /// Load-shedding priority for [`AdaptiveLimiter`](crate::adaptive_concurrency::AdaptiveLimiter) and
+    /// [`LoadShedder`](crate::load_shed::LoadShedder). Default: the highest.
     pub priority: Priority,
-    /// Tenant ID: the key in a [`KeyedLimiter`](crate::KeyedLimiter) or
-    /// [`SharedThrottle`](crate::SharedThrottle), and the partition of a [`Bulkhead`](crate::Bulkhead).
+    /// Tenant ID: the key in a [`KeyedLimiter`](crate::rate_limit::KeyedLimiter) or
+    /// [`SharedThrottle`](crate::rate_limit::SharedThrottle), and the partition of a [`Bulkhead`](crate::bulkhead::Bulkhead).
     /// Default: 0.
     pub tenant: u64,
-    /// The [`Dagor::level`](crate::Dagor::level). Lower values are more important. Default: 0.
+    /// The [`Dagor::level`](crate::load_shed::Dagor::level). Lower values are more important. Default: 0.
     pub level: u16,
 }
 

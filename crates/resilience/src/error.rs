@@ -109,7 +109,7 @@ fn retry_advice(after: Option<Duration>) -> String {
 }
 
 impl Rejected {
-    /// Creates a rejection, for a custom [`Gate`](crate::Gate).
+    /// Creates a rejection, for a custom [`Gate`](crate::pipeline::Gate).
     #[inline]
     pub const fn new(reason: RejectedBy, retry_after: Option<Duration>) -> Self {
         Self { reason, retry_after }
@@ -161,13 +161,13 @@ pub enum RejectedBy {
     /// A higher-priority call displaced this one, or its priority is being shed.
     #[error("load shed in favour of higher-priority calls; retry later")]
     LowPriority,
-    /// Client-side throttling ([`Admission`](crate::Admission)) rejected the call at random.
+    /// Client-side throttling ([`Admission`](crate::client_throttle::Admission)) rejected the call at random.
     #[error("throttled by the client because the server accepts too few calls; retry later")]
     Throttled,
     /// The fair queue has no free slot for a new tenant.
     #[error("fair queue's tenant table is full; retry later or raise `FairQueueConfig::tenants`")]
     TooManyTenants,
-    /// A custom [`Gate`](crate::Gate) rejected the call.
+    /// A custom [`Gate`](crate::pipeline::Gate) rejected the call.
     #[error("denied by a custom admission policy (`Gate`)")]
     OwnGate,
 }

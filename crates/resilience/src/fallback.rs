@@ -29,7 +29,7 @@ pub use crate::pipeline::fallback::{AtOnce, Fallback, FallbackCall, WithFallback
 /// A cache of the last good response, with a maximum age, for use as a fallback.
 ///
 /// It holds one value for all callers. For per-key values, store one `LastGood` per key in a bounded cache.
-/// See [`Clock`](crate::Clock) for clock steps.
+/// See [`Clock`](crate::clock::Clock) for clock steps.
 ///
 /// See the [module documentation](self#example) for an example.
 #[doc(alias("stale-if-error", "last known good"))]

@@ -50,7 +50,7 @@ pub use quorate_core::{Liveness, NodeId};
 ///
 /// 1. Call [`question`](Self::question) until it returns `None`, and run each health check.
 /// 2. Report check results with [`answer`](Self::answer) and call results with [`record`](Self::record).
-/// 3. Publish the [`view`](Self::view) to a load balancer through a [`readiness`](crate::readiness())
+/// 3. Publish the [`view`](Self::view) to a load balancer through a [`readiness`](crate::health::readiness())
 ///    channel.
 /// 4. Repeat at [`deadline`](Self::deadline).
 ///
@@ -71,7 +71,7 @@ pub use quorate_core::{Liveness, NodeId};
 /// - Late and duplicate check results are ignored.
 ///
 /// Panic mode marks even a sole, dead endpoint as usable. To report a dependency's health in a readiness
-/// probe, set `panic_below` to [`Rate::ZERO`]. See [`Clock`](crate::Clock) for clock steps.
+/// probe, set `panic_below` to [`Rate::ZERO`]. See [`Clock`](crate::clock::Clock) for clock steps.
 ///
 /// # Cost
 ///

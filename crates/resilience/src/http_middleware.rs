@@ -11,7 +11,7 @@
 //! | Classify responses in your own pipeline | [`ByStatus`] |
 //!
 //! The server layers keep the inner service's error type, so axum needs no `HandleErrorLayer`. They reject a
-//! gRPC request with a gRPC status. A rejection has an empty body and a [`Rejected`](crate::Rejected) in its
+//! gRPC request with a gRPC status. A rejection has an empty body and a [`Rejected`](crate::error::Rejected) in its
 //! extensions.
 //!
 //! # Example

@@ -109,8 +109,6 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-// No module is named `http`, `tower` or `metrics`: it would clash with that crate after
-// `use quorate_resilience::*`.
 pub mod adaptive_concurrency;
 pub mod bulkhead;
 pub mod circuit_breaker;
@@ -165,26 +163,3 @@ pub use quorate_core::{Outcome, Time};
 pub use rate::Rate;
 #[doc(inline)]
 pub use retry::{Failure, RetryBudget, RetryPolicy};
-
-// Paths of earlier releases.
-#[cfg(feature = "tower")]
-#[doc(hidden)]
-pub use middleware::*;
-#[doc(hidden)]
-pub use {
-    adaptive_concurrency::*,
-    bulkhead::*,
-    circuit_breaker::*,
-    client_throttle::*,
-    clock::*,
-    error::{ConfigError, NotSent, Rejected, RejectedBy},
-    events::*,
-    fallback::*,
-    health::*,
-    hedge::*,
-    load_shed::*,
-    pipeline::*,
-    rate_limit::*,
-    retry::*,
-    timeout::*,
-};

@@ -272,7 +272,3 @@ impl<T> fmt::Debug for ShedQueue<T> {
         write!(f, "ShedQueue({} of {})", self.len(), self.config.capacity)
     }
 }
-
-// The name of earlier releases.
-#[doc(hidden)]
-pub use self::line::LoadShedder as ShedLine;

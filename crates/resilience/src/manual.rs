@@ -23,9 +23,5 @@ pub mod distributed {}
 /// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod http {}
 
-// The page is part of the guide's chapters on resilience. The module stays, so that its path resolves.
-#[doc(hidden)]
-pub mod overload {}
-
 #[doc = include_str!("../docs/testing.md")]
 pub mod testing {}

@@ -83,15 +83,8 @@ impl<C> PipelineLayer<C> {
 impl<C, J, X> PipelineLayer<C, J, X> {
     /// Sets the result classifier, such as a closure from `&Result<Response, Error>` to
     /// [`Verdict`](crate::Verdict).
-    #[doc(alias = "judged")]
     pub fn classify<J2>(self, judge: J2) -> PipelineLayer<C, J2, X> {
         PipelineLayer { pipeline: self.pipeline, judge, context: self.context }
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "TBD", note = "renamed to `classify`")]
-    pub fn judged<J2>(self, judge: J2) -> PipelineLayer<C, J2, X> {
-        self.classify(judge)
     }
 
     /// Sets a [`RequestContext`], which reads the caller and deadline from a request and writes each

@@ -172,26 +172,17 @@ pub struct CallContext {
 /// ```
 #[doc(alias("classification"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[expect(clippy::manual_non_exhaustive, reason = "the hidden variant is public as `IGNORE`")]
 pub enum Verdict {
     /// The call succeeded.
     Success,
     /// The server or network failed. Circuit breakers count this, even if it is [`Failure::permanent`].
     Failure(Failure),
-    #[doc(hidden)]
-    #[deprecated(since = "TBD", note = "renamed to `Verdict::IGNORE`")]
-    Neither,
-}
-
-impl Verdict {
     /// An answer that is no failure of the server, such as a bad request, not found or permission denied.
-    /// This constant can be used in patterns.
     ///
     /// It is returned without a retry. Circuit breakers and client-side throttles count it as a success,
     /// because the server has answered. Adaptive limits and timeouts do not sample it, because such an answer
     /// may take less work.
-    #[doc(alias = "Neither")]
-    pub const IGNORE: Self = Self::Neither;
+    IGNORE,
 }
 
 /// A result classifier. Closures from `&Result<T, E>` to [`Verdict`] implement it; see [`Call::classify`] for
@@ -201,7 +192,7 @@ pub trait Judge<T, E> {
     /// Classifies one result.
     fn judge(&self, result: &Result<T, E>) -> Verdict;
 
-    /// Where the call's attempts have gone. It is not part of the API.
+    /// The backends that `quorate-balance` has given the call's attempts.
     #[doc(hidden)]
     fn balancer_route(&self) -> Option<crate::route::Route> {
         None
@@ -275,7 +266,7 @@ impl<C: Clock> Pipeline<C> {
     }
 
     /// Returns likely mistakes in the stages. They are also passed to
-    /// [`Observer::warn`](crate::Observer::warn) when the stages are installed.
+    /// [`Observer::warn`](crate::events::Observer::warn) when the stages are installed.
     pub fn warnings(&self) -> Vec<StageWarning> {
         self.plan.load().warnings.clone()
     }

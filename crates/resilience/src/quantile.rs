@@ -33,7 +33,7 @@ use crate::sync::{AtomicU64, Ordering};
 /// - An estimate is at least the exact quantile of its samples and at most 1/32 plus 1 µs above it. Samples
 ///   are clamped to between 1 µs and 1 hour.
 /// - The window covers the last one to two spans. There is no estimate with fewer than 20 samples.
-/// - Clock steps are handled as described on [`Clock`](crate::Clock), with a tolerance of 1 s or one span,
+/// - Clock steps are handled as described on [`Clock`](crate::clock::Clock), with a tolerance of 1 s or one span,
 ///   whichever is longer.
 ///
 /// # Cost

@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// A fraction from 0 to 1, stored in millionths so that comparisons are exact. For calls per second, see
-/// [`Quota`](crate::Quota).
+/// [`Quota`](crate::rate_limit::Quota).
 #[doc(alias("ratio", "percentage", "fraction"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Rate(u32);

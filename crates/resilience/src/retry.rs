@@ -90,7 +90,7 @@ pub struct RetryConfig {
     /// other value like a timeout around the retry stage. In your own loop, enforce [`Attempts::end`].
     ///
     /// A longer timeout stage conflicts with it; see
-    /// [`StageWarning::TimeoutAboveTotal`](crate::StageWarning).
+    /// [`StageWarning::TimeoutAboveTotal`](crate::pipeline::StageWarning).
     pub total: Duration,
 }
 
@@ -277,12 +277,6 @@ impl Attempts<'_> {
         self.state.made
     }
 
-    /// Whether the attempt limit allows another attempt.
-    #[doc(hidden)]
-    pub fn has_attempts_left(&self) -> bool {
-        self.state.has_attempts_left(self.policy)
-    }
-
     /// Whether the attempt limit allows a hedge.
     #[doc(hidden)]
     pub fn may_hedge(&self) -> bool {
@@ -299,7 +293,7 @@ impl Attempts<'_> {
     /// Counts an attempt without charging it. Returns whether the attempt limit allows it.
     #[doc(hidden)]
     pub fn count_resend(&mut self) -> bool {
-        let is_allowed = self.has_attempts_left();
+        let is_allowed = self.state.has_attempts_left(self.policy);
         self.state.made += u32::from(is_allowed);
         is_allowed
     }

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_core::Time;
-use quorate_resilience::{
+use quorate_resilience::adaptive_concurrency::{
     AdaptiveLimiter, Aimd, AimdConfig, Gradient, GradientConfig, LimitLaw, LimitSample, MinRtt, MinRttConfig,
-    Priority, Rate, RejectedBy, Vegas, VegasConfig,
+    Vegas, VegasConfig,
 };
+use quorate_resilience::error::RejectedBy;
+use quorate_resilience::{Priority, Rate};
 
 /// A successful call with this latency in milliseconds and this many calls in flight.
 fn ok(millis: u64, in_flight: u32) -> LimitSample {

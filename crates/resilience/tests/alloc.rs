@@ -9,14 +9,21 @@ use std::time::Duration;
 
 use allocation_counter::measure;
 use quorate_core::Time;
-use quorate_resilience::{
-    AdaptiveLimiter, Admission, AdmissionConfig, Breaker, BreakerConfig, BudgetConfig, Bulkhead,
-    BulkheadConfig, Clock, Dagor, DagorConfig, FairQueue, FairQueueConfig, Gradient, GradientConfig,
-    HedgeConfig, HedgePolicy, KeyedLimiter, LoadShedder, ManualClock, MinRtt, MinRttConfig, Pipeline,
-    Priority, Quantile, Quota, Rate, RateLimiter, RetryBudget, RetryConfig, RetryPolicy, SharedThrottle,
-    ShedQueue, ShedQueueConfig, SlidingCounter, SlidingLog, Stages, Throttle, Timer, Vegas, VegasConfig,
-    Window,
+use quorate_resilience::adaptive_concurrency::{
+    AdaptiveLimiter, Gradient, GradientConfig, MinRtt, MinRttConfig, Vegas, VegasConfig,
 };
+use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
+use quorate_resilience::circuit_breaker::{BreakerConfig, Window};
+use quorate_resilience::client_throttle::{Admission, AdmissionConfig};
+use quorate_resilience::clock::{Clock, ManualClock, Timer};
+use quorate_resilience::hedge::{HedgeConfig, HedgePolicy};
+use quorate_resilience::load_shed::{Dagor, DagorConfig, LoadShedder, ShedQueue, ShedQueueConfig};
+use quorate_resilience::rate_limit::{
+    FairQueue, FairQueueConfig, KeyedLimiter, Quota, RateLimiter, SharedThrottle, SlidingCounter, SlidingLog,
+    Throttle,
+};
+use quorate_resilience::retry::{BudgetConfig, RetryConfig};
+use quorate_resilience::{Breaker, Pipeline, Priority, Quantile, Rate, RetryBudget, RetryPolicy, Stages};
 
 fn allocated(mut run: impl FnMut(u64)) -> u64 {
     run(0);
@@ -263,7 +270,7 @@ impl tower_service::Service<u32> for Double {
 #[cfg(feature = "tower")]
 #[test]
 fn no_service_allocates_for_a_call_that_succeeds() {
-    use quorate_resilience::PipelineLayer;
+    use quorate_resilience::middleware::PipelineLayer;
     use tower_layer::Layer;
     use tower_service::Service;
 

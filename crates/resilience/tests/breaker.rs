@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate_core::{Outcome, Time};
-use quorate_resilience::{
-    Breaker, BreakerConfig, BreakerEvent, BreakerState, Clock, Counts, Rate, RejectedBy, Window,
-};
+use quorate_resilience::circuit_breaker::{BreakerConfig, BreakerEvent, BreakerState, Counts, Window};
+use quorate_resilience::clock::Clock;
+use quorate_resilience::error::RejectedBy;
+use quorate_resilience::{Breaker, Rate};
 
 const BREAK: Duration = Duration::from_secs(5);
 
@@ -542,7 +543,7 @@ fn a_call_counts_as_a_permit_does() {
         for _ in 0..300 {
             now += Duration::from_millis(rng.range(0..400));
             let result = if rng.chance(bad) { Err(()) } else { Ok(()) };
-            let called = one.call(&quorate_resilience::ManualClock::at(now), || result);
+            let called = one.call(&quorate_resilience::clock::ManualClock::at(now), || result);
             let permit = other.acquire(now);
             assert_eq!(called.is_ok(), permit.is_ok());
             if let Ok(permit) = permit {

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_core::Time;
-use quorate_resilience::{Breaker, BreakerConfig, Rate, Window};
+use quorate_resilience::circuit_breaker::{BreakerConfig, Window};
+use quorate_resilience::{Breaker, Rate};
 
 /// How a call ends: failed, slow.
 type Ending = (bool, bool);

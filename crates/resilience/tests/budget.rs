@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_core::Time;
-use quorate_resilience::{BudgetConfig, RetryBudget};
+use quorate_resilience::RetryBudget;
+use quorate_resilience::retry::BudgetConfig;
 
 fn budget(percent: u32, seconds: u64, reserve_per_second: u32) -> RetryBudget {
     let span = Duration::from_secs(seconds);

@@ -7,12 +7,17 @@ use std::time::Duration;
 
 use crate::fixture::{SECOND, clock, millis, not_done, pipeline, poll, retries as retry, run};
 use quorate_core::{Jitter, Outcome, Rng, Time};
-use quorate_resilience::{
-    Breaker, BreakerConfig, BudgetConfig, ByCallError, CallError, CallErrorKind, Clock, Event, EventKind,
-    Failure, HedgeConfig, HedgePolicy, Hint, LastGood, NoRetry, Observer, PacedLimiter, Pauses, Pipeline,
-    Quota, Rate, RateLimiter, Recorder, RetryBudget, RetryConfig, RetryPolicy, StageError, StageWarning,
-    Stages, ThrottleBudget, Timer, TokenBudget, TokenConfig, Verdict,
+use quorate_resilience::circuit_breaker::BreakerConfig;
+use quorate_resilience::clock::{Clock, Timer};
+use quorate_resilience::events::{Event, EventKind, Observer, Recorder};
+use quorate_resilience::fallback::LastGood;
+use quorate_resilience::hedge::{HedgeConfig, HedgePolicy};
+use quorate_resilience::pipeline::{ByCallError, CallError, CallErrorKind, StageError, StageWarning};
+use quorate_resilience::rate_limit::{PacedLimiter, Quota, RateLimiter};
+use quorate_resilience::retry::{
+    BudgetConfig, Hint, NoRetry, Pauses, RetryConfig, ThrottleBudget, TokenBudget, TokenConfig,
 };
+use quorate_resilience::{Breaker, Failure, Pipeline, Rate, RetryBudget, RetryPolicy, Stages, Verdict};
 
 fn share() -> Arc<RetryBudget> {
     Arc::new(RetryBudget::new(BudgetConfig::default()).expect("the defaults are right"))
@@ -25,23 +30,23 @@ fn a_pipeline_retries_while_grpcs_throttle_allows_it() {
     let policy = pipeline(&clock, Stages::new().timeout(SECOND).retry(retry(2, budget.clone())));
     let mut attempts = Vec::new();
     for _ in 0..4 {
-        let call = policy.call(|_| ready(Err::<(), _>("no"))).judged(not_done);
+        let call = policy.call(|_| ready(Err::<(), _>("no"))).classify(not_done);
         attempts.push(run(&clock, call).expect_err("it fails").attempts());
     }
     // Ten tokens: two calls of two failures leave six; the third call's first failure leaves five, half of
     // ten.
     assert_eq!((attempts, budget.tokens()), (vec![2, 2, 1, 1], 4_000));
     for _ in 0..3 {
-        assert!(run(&clock, policy.call(|_| ready(Ok::<_, &str>(()))).judged(not_done)).is_ok());
+        assert!(run(&clock, policy.call(|_| ready(Ok::<_, &str>(()))).classify(not_done)).is_ok());
     }
     assert_eq!(budget.tokens(), 5_500, "half a token a success");
     // Permanent failures and local rejections take no token. A callee's request to stop takes one.
     let permanent = |_: &Result<(), &str>| Verdict::Failure(Failure::permanent(Outcome::NotDone));
-    assert!(run(&clock, policy.call(|_| ready(Err::<(), _>("no"))).judged(permanent)).is_err());
+    assert!(run(&clock, policy.call(|_| ready(Err::<(), _>("no"))).classify(permanent)).is_err());
     assert_eq!(budget.tokens(), 5_500);
     let stop =
         |_: &Result<(), &str>| Verdict::Failure(Failure::permanent(Outcome::NotDone).with_hint(Hint::Stop));
-    assert!(run(&clock, policy.call(|_| ready(Err::<(), _>("no"))).judged(stop)).is_err());
+    assert!(run(&clock, policy.call(|_| ready(Err::<(), _>("no"))).classify(stop)).is_err());
     assert_eq!(budget.tokens(), 4_500);
 }
 
@@ -53,7 +58,7 @@ fn a_pipeline_spends_and_refunds_aws_style_tokens() {
     let policy = pipeline(&clock, stages);
     let answered_at = |attempt: u32| {
         let call = policy.call(|ctx| ready(if ctx.attempt < attempt { Err("no") } else { Ok(()) }));
-        run(&clock, call.judged(not_done)).is_ok()
+        run(&clock, call.classify(not_done)).is_ok()
     };
     assert!(!answered_at(9));
     assert_eq!(budget.tokens(), 490, "two retries of five");
@@ -67,7 +72,7 @@ fn a_pipeline_spends_and_refunds_aws_style_tokens() {
     assert!(run(&clock, hangs).expect_err("it hangs").is_timeout());
     assert_eq!(budget.tokens(), 466, "two retries after timeouts, of ten");
     let mut left = 466 / 10;
-    while run(&clock, policy.call(|_| ready(Err::<(), _>("no"))).judged(not_done))
+    while run(&clock, policy.call(|_| ready(Err::<(), _>("no"))).classify(not_done))
         .expect_err("it fails")
         .not_retried()
         != Some(NoRetry::Budget)
@@ -216,13 +221,14 @@ fn an_outer_pipeline_distinguishes_rejections_from_failures() {
     let inside = pipeline(&clock, Stages::new().breaker(inner.clone()).timeout(millis(10)));
     let around = pipeline(&clock, Stages::new().retry(retry(3, share())).breaker(outer.clone()));
     inner.force_open(clock.now());
-    let error = run(&clock, around.call(|_| inside.call(|_| ready(Ok::<_, ()>(())))).judged_by(ByCallError));
+    let error =
+        run(&clock, around.call(|_| inside.call(|_| ready(Ok::<_, ()>(())))).classify_with(ByCallError));
     let error = error.expect_err("it is held open");
     assert_eq!((error.attempts(), error.not_retried()), (1, Some(NoRetry::OwnRejection)));
     assert_eq!(outer.counts(clock.now()).total, 0);
     inner.reset(clock.now());
     let hangs = around.call(|_| inside.call(|_| std::future::pending::<Result<(), ()>>()));
-    let hangs = hangs.judged_by(ByCallError);
+    let hangs = hangs.classify_with(ByCallError);
     assert!(run(&clock, hangs).is_err());
     assert_eq!(outer.counts(clock.now()).failed, 1);
 }
@@ -272,7 +278,7 @@ fn by_status(result: &Result<u32, &str>) -> Verdict {
 fn a_fallback_replaces_a_response_that_is_classified_as_a_failure() {
     let clock = clock();
     let policy = Arc::new(pipeline(&clock, Stages::new()));
-    let ask = |status: u32| policy.call(move |_| ready(Ok::<_, &str>(status))).judged(by_status);
+    let ask = |status: u32| policy.call(move |_| ready(Ok::<_, &str>(status))).classify(by_status);
     assert_eq!(run(&clock, ask(503)), Ok(503), "without a fallback it is what there is");
     assert_eq!(run(&clock, ask(503).or_else(|_| Ok(1))), Ok(1));
     assert_eq!(run(&clock, ask(200).or_else(|_| Ok(1))), Ok(200));
@@ -283,9 +289,9 @@ fn a_fallback_replaces_a_response_that_is_classified_as_a_failure() {
             if declines { Err(error) } else { Ok(2) }
         });
         let expected = Ok(if declines { 503 } else { 2 });
-        assert_eq!(run(&clock, with.call(|_| ready(Ok(503))).judged(by_status)), expected);
+        assert_eq!(run(&clock, with.call(|_| ready(Ok(503))).classify(by_status)), expected);
         assert_eq!(with.call_blocking_with(Default::default(), |_| Ok(503), by_status, |_| {}), expected);
-        assert_eq!(run(&clock, with.call(|_| ready(Ok(204))).judged(by_status)), Ok(204));
+        assert_eq!(run(&clock, with.call(|_| ready(Ok(204))).classify(by_status)), Ok(204));
     }
 }
 

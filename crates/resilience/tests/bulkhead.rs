@@ -9,7 +9,10 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_core::Time;
-use quorate_resilience::{Bulkhead, BulkheadConfig, Clock, Deadline, Entering, ManualClock, RejectedBy};
+use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig, Entering};
+use quorate_resilience::clock::{Clock, ManualClock};
+use quorate_resilience::error::RejectedBy;
+use quorate_resilience::timeout::Deadline;
 
 fn at(millis: u64) -> Time {
     Time::from_millis(millis)

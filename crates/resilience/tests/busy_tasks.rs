@@ -5,10 +5,11 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use quorate_resilience::{
-    Bulkhead, BulkheadConfig, Clock, Deadline, FairQueueConfig, Pipeline, Quota, SharedThrottle, Stages,
-    TokioClock,
-};
+use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
+use quorate_resilience::clock::Clock;
+use quorate_resilience::rate_limit::{FairQueueConfig, Quota, SharedThrottle};
+use quorate_resilience::timeout::Deadline;
+use quorate_resilience::{Pipeline, Stages, TokioClock};
 
 use crate::fixture::{SECOND, budget, millis, retries};
 
@@ -57,7 +58,7 @@ async fn queued_calls_expire_beside_a_busy_future() {
     let _held = bulkhead.try_acquire(clock.now()).unwrap();
     assert!(beside_a_busy_future(bulkhead.acquire(&clock, 0, soon())).await.is_err());
 
-    let policy = pipeline(Stages::new().bulkhead_line(bulkhead.clone()));
+    let policy = pipeline(Stages::new().queued_bulkhead(bulkhead.clone()));
     assert!(beside_a_busy_future(policy.call(|_| busy()).until(soon())).await.is_err());
 
     let quota = Quota::new(1, 3_600 * SECOND, 1).unwrap();

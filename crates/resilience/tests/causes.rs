@@ -5,10 +5,12 @@ use std::future::pending;
 use std::io;
 use std::sync::Arc;
 
-use quorate_resilience::{
-    BoxCallError, Breaker, BreakerConfig, CallError, Clock, PipelineLayer, Rejected, RejectedBy, Stages,
-    TimeoutElapsed,
-};
+use quorate_resilience::circuit_breaker::BreakerConfig;
+use quorate_resilience::clock::Clock;
+use quorate_resilience::error::{Rejected, RejectedBy};
+use quorate_resilience::middleware::PipelineLayer;
+use quorate_resilience::pipeline::{BoxCallError, CallError, TimeoutElapsed};
+use quorate_resilience::{Breaker, Stages};
 use tower::{BoxError, ServiceBuilder, ServiceExt};
 
 use crate::fixture::{SECOND, budget, clock, pipeline, retries, run};

@@ -7,12 +7,18 @@ use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
-use quorate_resilience::{
-    AdaptiveTimeout, Breaker, BreakerConfig, BreakerState, BudgetConfig, CubicRate, FairQueueConfig, Health,
-    HealthConfig, KeyedLimiter, LastGood, ManualClock, ManualSleep, Popped, Priority, Quantile, Quota, Rate,
-    RateLimiter, RetryBudget, ShedQueue, ShedQueueConfig, SlidingCounter, SlidingLog, Throttle,
-    TimeoutConfig, Timer, Window,
+use quorate_resilience::circuit_breaker::{BreakerConfig, BreakerState, Window};
+use quorate_resilience::client_throttle::CubicRate;
+use quorate_resilience::clock::{ManualClock, ManualSleep, Timer};
+use quorate_resilience::fallback::LastGood;
+use quorate_resilience::health::{Health, HealthConfig};
+use quorate_resilience::load_shed::{Popped, ShedQueue, ShedQueueConfig};
+use quorate_resilience::rate_limit::{
+    FairQueueConfig, KeyedLimiter, Quota, RateLimiter, SlidingCounter, SlidingLog, Throttle,
 };
+use quorate_resilience::retry::BudgetConfig;
+use quorate_resilience::timeout::{AdaptiveTimeout, TimeoutConfig};
+use quorate_resilience::{Breaker, Priority, Quantile, Rate, RetryBudget};
 
 const HOUR: u64 = 3_600_000;
 

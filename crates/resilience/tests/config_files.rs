@@ -3,7 +3,17 @@
 use std::fmt::Debug;
 
 use proptest::prelude::*;
-use quorate_resilience::*;
+use quorate_resilience::adaptive_concurrency::{AimdConfig, GradientConfig, MinRttConfig, VegasConfig};
+use quorate_resilience::bulkhead::BulkheadConfig;
+use quorate_resilience::circuit_breaker::{BreakerConfig, Window};
+use quorate_resilience::client_throttle::{AdmissionConfig, AdmissionRule};
+use quorate_resilience::health::{CheckConfig, HealthConfig, OutlierConfig};
+use quorate_resilience::hedge::HedgeConfig;
+use quorate_resilience::load_shed::{CodelConfig, DagorConfig, ShedQueueConfig};
+use quorate_resilience::rate_limit::{FairQueueConfig, KeysFull, Quota};
+use quorate_resilience::retry::{BudgetConfig, Jitter, Pauses, RetryConfig, TokenConfig};
+use quorate_resilience::timeout::TimeoutConfig;
+use quorate_resilience::{Priority, Rate};
 use serde::de::DeserializeOwned;
 
 use crate::fixture::{SECOND, millis};
@@ -148,7 +158,7 @@ fn an_error_in_a_nested_table_points_at_its_line() {
 proptest! {
     #[test]
     fn a_duration_is_the_sum_of_its_terms(text in "( ?[0-9]{1,4}(\\.[0-9])? ?(ns|µs|ms|s|min|h|x)){0,4} ?") {
-        let read = deserialize_duration(serde_json::Value::from(text.as_str()));
+        let read = quorate_resilience::deserialize_duration(serde_json::Value::from(text.as_str()));
         prop_assert_eq!(read.ok(), humantime::parse_duration(&text).ok());
     }
 

@@ -1,6 +1,7 @@
 //! Outlier ejections lengthen, each rests on new evidence, and none causes an outage.
 
-use quorate_resilience::{Health, HealthConfig, NodeId, Rate, Time};
+use quorate_resilience::health::{Health, HealthConfig, NodeId};
+use quorate_resilience::{Rate, Time};
 
 /// Five hosts get ten calls a second each. Returns the start and length in seconds of each ejection of
 /// host 0.

@@ -6,14 +6,22 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_core::{NodeId, Outcome, Time};
-use quorate_resilience::{
-    Admission, AdmissionConfig, AdmissionRule, Breaker, BreakerConfig, BudgetConfig, Bulkhead,
-    BulkheadConfig, Caller, Clock, Codel, CodelConfig, CubicRate, Dagor, DagorConfig, Deadline, Failure,
-    FairQueueConfig, Health, HealthConfig, HedgeConfig, HedgePolicy, Hint, KeyedLimiter, LastGood,
-    LoadShedder, ManualClock, Pipeline, Priority, Quota, RateLimiter, RetryBudget, RetryConfig, RetryPolicy,
-    ShedQueue, ShedQueueConfig, SlidingCounter, SlidingLog, Stages, Throttle, TokenBudget, TokenConfig,
-    Window,
+use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
+use quorate_resilience::circuit_breaker::{BreakerConfig, Window};
+use quorate_resilience::client_throttle::{Admission, AdmissionConfig, AdmissionRule, CubicRate};
+use quorate_resilience::clock::{Clock, ManualClock};
+use quorate_resilience::fallback::LastGood;
+use quorate_resilience::health::{Health, HealthConfig};
+use quorate_resilience::hedge::{HedgeConfig, HedgePolicy};
+use quorate_resilience::load_shed::{
+    Codel, CodelConfig, Dagor, DagorConfig, LoadShedder, ShedQueue, ShedQueueConfig,
 };
+use quorate_resilience::rate_limit::{
+    FairQueueConfig, KeyedLimiter, Quota, RateLimiter, SlidingCounter, SlidingLog, Throttle,
+};
+use quorate_resilience::retry::{BudgetConfig, Hint, RetryConfig, TokenBudget, TokenConfig};
+use quorate_resilience::timeout::Deadline;
+use quorate_resilience::{Breaker, Caller, Failure, Pipeline, Priority, RetryBudget, RetryPolicy, Stages};
 
 /// Times at both ends of the range, around powers of two, and at random.
 fn moments() -> impl Strategy<Value = Vec<Time>> {
@@ -215,7 +223,7 @@ proptest! {
         let config = BulkheadConfig { limit: 1, ..BulkheadConfig::default() };
         let bulkhead = Arc::new(Bulkhead::new(config).expect("it is right"));
         let line = Arc::new(LoadShedder::new(1, ShedQueueConfig::default()).expect("it is right"));
-        let stages = Stages::new().timeout(Duration::MAX).retry(retry).bulkhead_line(bulkhead.clone());
+        let stages = Stages::new().timeout(Duration::MAX).retry(retry).queued_bulkhead(bulkhead.clone());
         let policy = Pipeline::new("test", clock.clone(), stages.shedding(line.clone())).expect("it makes sense");
         for now in &moments {
             clock.set(*now);
@@ -226,7 +234,7 @@ proptest! {
                     quorate_resilience::Verdict::Failure(Failure::new(Outcome::NotDone).with_hint(hint))
                 }
             };
-            let op = |ctx: quorate_resilience::CallContext| {
+            let op = |ctx: quorate_resilience::pipeline::CallContext| {
                 clock.set(moments[ctx.attempt as usize % moments.len()]);
                 pauses.get(ctx.attempt as usize).map_or(Ok(()), |pause| Err(*pause))
             };

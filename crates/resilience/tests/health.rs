@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_core::{Liveness, NodeId, Time};
-use quorate_resilience::{CheckConfig, Health, HealthConfig, OutlierConfig, Rate};
+use quorate_resilience::Rate;
+use quorate_resilience::health::{CheckConfig, Health, HealthConfig, OutlierConfig};
 
 fn at(millis: u64) -> Time {
     Time::from_millis(millis)

@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use crate::fixture::{SECOND, clock, millis};
 use quorate_core::{Liveness, NodeId};
-use quorate_resilience::{
-    Clock, EndpointChange, EndpointChanges, Health, HealthConfig, ManualClock, OutlierConfig, Rate,
-    SharedHealth, Timer, readiness,
+use quorate_resilience::Rate;
+use quorate_resilience::clock::{Clock, ManualClock, Timer};
+use quorate_resilience::health::{
+    EndpointChange, EndpointChanges, Health, HealthConfig, OutlierConfig, SharedHealth, readiness,
 };
 
 fn node(number: u64) -> NodeId {

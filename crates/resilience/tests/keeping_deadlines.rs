@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::fixture::{clock, millis, pipeline, retries, run, taking};
-use quorate_resilience::{
-    AdaptiveLimiter, AdaptiveTimeout, Admission, AdmissionConfig, Aimd, AimdConfig, Breaker, BreakerConfig,
-    BreakerState, ByCallError, ByResult, CallContext, Caller, Clock, Deadline, EventKind, Failure,
-    ManualClock, Pipeline, Rate, Recorder, Stages, ThrottleBudget, TimeoutConfig, Timer, TokenBudget,
-    TokenConfig, Verdict,
-};
+use quorate_resilience::adaptive_concurrency::{AdaptiveLimiter, Aimd, AimdConfig};
+use quorate_resilience::circuit_breaker::{BreakerConfig, BreakerState};
+use quorate_resilience::client_throttle::{Admission, AdmissionConfig};
+use quorate_resilience::clock::{Clock, ManualClock, Timer};
+use quorate_resilience::events::{EventKind, Recorder};
+use quorate_resilience::pipeline::{ByCallError, ByResult, CallContext};
+use quorate_resilience::retry::{ThrottleBudget, TokenBudget, TokenConfig};
+use quorate_resilience::timeout::{AdaptiveTimeout, Deadline, TimeoutConfig};
+use quorate_resilience::{Breaker, Caller, Failure, Pipeline, Rate, Stages, Verdict};
 
 type Answer = Result<(), &'static str>;
 
@@ -78,7 +81,7 @@ fn honouring_a_callers_deadline_does_not_count_against_the_callee() {
     // An operation that reserves time for the network reports a timeout itself.
     let early = judged_by_callers_with(millis(10), |clock, policy, deadline| {
         let call = policy.call(|ctx| waiting(clock, takes, patience(&ctx) - millis(2)));
-        run(clock, call.judged(by_timeout).until(deadline)).is_ok()
+        run(clock, call.classify(by_timeout).until(deadline)).is_ok()
     });
     assert_eq!(early, (BreakerState::Closed, 0));
     // An inner pipeline honours the deadline by itself.
@@ -88,7 +91,7 @@ fn honouring_a_callers_deadline_does_not_count_against_the_callee() {
             let (inside, clock) = (&inside, clock);
             async move { inside.call(|_| taking(clock, takes)).until(ctx.deadline).await }
         });
-        run(clock, call.judged_by(ByCallError).until(deadline)).is_ok()
+        run(clock, call.classify_with(ByCallError).until(deadline)).is_ok()
     });
     assert_eq!(nested, (BreakerState::Closed, 0));
 }
@@ -100,7 +103,7 @@ fn a_hung_or_failing_callee_is_detected_however_the_call_ends() {
     for own in [Duration::MAX, millis(100)] {
         let (state, _) = judged_by_callers_with(Duration::from_secs(60), |clock, policy, deadline| {
             let call = policy.call(|ctx| waiting(clock, hangs, patience(&ctx).min(own)));
-            run(clock, call.judged(by_timeout).until(deadline)).is_ok()
+            run(clock, call.classify(by_timeout).until(deadline)).is_ok()
         });
         assert_eq!(state, BreakerState::Open, "{own:?}");
     }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_core::Time;
-use quorate_resilience::{IpPrefix, KeyedLimiter, KeysFull, Quota, RateLimiter, RejectedBy};
+use quorate_resilience::error::RejectedBy;
+use quorate_resilience::rate_limit::{IpPrefix, KeyedLimiter, KeysFull, Quota, RateLimiter};
 
 fn at(millis: u64) -> Time {
     Time::from_millis(millis)

@@ -9,11 +9,17 @@ use std::time::Duration;
 
 use crate::fixture::{SECOND, budget, clock, millis, not_done, pipeline, poll, retries, run, taking};
 use quorate_core::Outcome;
-use quorate_resilience::{
-    Breaker, BreakerConfig, Bulkhead, BulkheadConfig, Caller, Clock, CubicLimiter, Deadline, Failure,
-    FairQueueConfig, HedgeConfig, HedgePolicy, LoadShedder, ManualClock, PacedLimiter, Pipeline, Priority,
-    Quota, RateLimiter, RejectedBy, SharedThrottle, ShedQueueConfig, StageError, Stages, Verdict,
-};
+use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
+use quorate_resilience::circuit_breaker::BreakerConfig;
+use quorate_resilience::client_throttle::CubicLimiter;
+use quorate_resilience::clock::{Clock, ManualClock};
+use quorate_resilience::error::RejectedBy;
+use quorate_resilience::hedge::{HedgeConfig, HedgePolicy};
+use quorate_resilience::load_shed::{LoadShedder, ShedQueueConfig};
+use quorate_resilience::pipeline::StageError;
+use quorate_resilience::rate_limit::{FairQueueConfig, PacedLimiter, Quota, RateLimiter, SharedThrottle};
+use quorate_resilience::timeout::Deadline;
+use quorate_resilience::{Breaker, Caller, Failure, Pipeline, Priority, Stages, Verdict};
 
 fn bulkhead(limit: u32, queue: usize) -> Arc<Bulkhead> {
     let config = BulkheadConfig { limit, queue, ..BulkheadConfig::default() };
@@ -100,7 +106,7 @@ fn tenant(tenant: u64) -> Caller {
 fn calls_wait_for_a_bulkhead_in_turn_and_not_past_their_deadline() {
     let clock = clock();
     let bulkhead = bulkhead(1, 3);
-    let policy = pipeline(&clock, Stages::new().timeout(9 * SECOND).bulkhead_line(bulkhead.clone()));
+    let policy = pipeline(&clock, Stages::new().timeout(9 * SECOND).queued_bulkhead(bulkhead.clone()));
     let mut tasks = Tasks::new(&clock);
     let soon = Deadline::after(clock.now(), millis(15));
     for deadline in [Deadline::NEVER, Deadline::NEVER, soon, Deadline::NEVER, Deadline::NEVER] {
@@ -119,7 +125,7 @@ fn a_call_waits_for_a_reserved_permit_only_until_the_reservation_ends() {
     let clock = clock();
     let config = BulkheadConfig { limit: 2, weights: vec![1, 1], ..BulkheadConfig::default() };
     let bulkhead = Arc::new(Bulkhead::new(config).expect("the configuration is right"));
-    let policy = pipeline(&clock, Stages::new().bulkhead_line(bulkhead.clone()));
+    let policy = pipeline(&clock, Stages::new().queued_bulkhead(bulkhead.clone()));
     let mut held: Vec<_> = (0..2).map(|_| bulkhead.try_acquire_in(clock.now(), 0).expect("lent")).collect();
     assert!(bulkhead.try_acquire_in(clock.now(), 1).is_err(), "it is owed for a second");
     held.pop();
@@ -234,7 +240,7 @@ fn with_line(stages: Stages, number: usize, clock: &ManualClock) -> (Stages, Box
     match number {
         0 => {
             let bulkhead = bulkhead(1, 3);
-            let stages = stages.bulkhead_line(bulkhead.clone());
+            let stages = stages.queued_bulkhead(bulkhead.clone());
             (stages, Box::new(move || (bulkhead.in_use(), bulkhead.queued()) == (0, 0)))
         }
         1 => {
@@ -325,7 +331,7 @@ fn a_hedge_never_queues() {
     let config = HedgeConfig { most: millis(10), ..HedgeConfig::default() };
     let hedge = Arc::new(HedgePolicy::new(config, budget(100, 100)).expect("it is right"));
     let bulkhead = bulkhead(1, 3);
-    let stages = Stages::new().idempotent().timeout(SECOND).hedge(hedge).bulkhead_line(bulkhead.clone());
+    let stages = Stages::new().idempotent().timeout(SECOND).hedge(hedge).queued_bulkhead(bulkhead.clone());
     let policy = pipeline(&clock, stages);
     assert!(run(&clock, policy.call(|_| taking(&clock, millis(50)))).is_ok());
     assert_eq!((bulkhead.in_use(), bulkhead.queued()), (0, 0));
@@ -335,7 +341,7 @@ fn a_hedge_never_queues() {
 fn a_blocking_call_queues_too() {
     let clock = clock();
     let bulkhead = bulkhead(1, 3);
-    let policy = pipeline(&clock, Stages::new().timeout(SECOND).bulkhead_line(bulkhead.clone()));
+    let policy = pipeline(&clock, Stages::new().timeout(SECOND).queued_bulkhead(bulkhead.clone()));
     let begun = clock.now();
     let mut held = Some(bulkhead.try_acquire_owned(begun, 0).expect("there is room"));
     let wait = |pause| {
@@ -360,7 +366,7 @@ fn a_permit_of_a_call_that_waited_and_was_refused_is_given_back() {
     let breaker = Arc::new(Breaker::new(BreakerConfig::default()).expect("it is right"));
     breaker.force_open(clock.now());
     let bulkhead = bulkhead(1, 3);
-    let stages = Stages::new().limiter(limiter.clone()).bulkhead_line(bulkhead.clone()).breaker(breaker);
+    let stages = Stages::new().limiter(limiter.clone()).queued_bulkhead(bulkhead.clone()).breaker(breaker);
     let policy = pipeline(&clock, stages);
     let held = bulkhead.try_acquire_owned(clock.now(), 0).expect("there is room");
     let mut call = pin!(policy.call(|_| ready(Ok::<_, ()>(()))));
@@ -374,7 +380,7 @@ fn a_permit_of_a_call_that_waited_and_was_refused_is_given_back() {
 #[test]
 fn a_bulkhead_is_recognized_with_and_without_its_queue() {
     let bulkhead = bulkhead(1, 3);
-    let stages = Stages::new().bulkhead(bulkhead.clone()).bulkhead_line(bulkhead);
+    let stages = Stages::new().bulkhead(bulkhead.clone()).queued_bulkhead(bulkhead);
     let fault = Pipeline::new("test", clock(), stages).expect_err("it would wait for itself");
     assert_eq!(fault, StageError::SameGateTwice("bulkhead line"));
 }
@@ -388,7 +394,7 @@ fn a_throttling_callee_is_sent_less() {
         Err("too fast") => Verdict::Failure(Failure::new(Outcome::NotDone).for_load()),
         other => not_done(other),
     };
-    let call = |answer| run(&clock, policy.call(move |_| ready(answer)).judged(judge));
+    let call = |answer| run(&clock, policy.call(move |_| ready(answer)).classify(judge));
     for _ in 0..20 {
         clock.advance(millis(100));
         assert!(call(Ok(())).is_ok());
@@ -414,7 +420,7 @@ fn a_paced_limiter_and_a_queue_delay_a_call_in_turn() {
     let limiter = RateLimiter::new(Quota::per_second(10, 1).expect("it is right")).with_reservations(SECOND);
     let paced = PacedLimiter::new(Arc::new(limiter), SECOND);
     let bulkhead = bulkhead(1, 3);
-    let policy = pipeline(&clock, Stages::new().paced(paced).bulkhead_line(bulkhead.clone()));
+    let policy = pipeline(&clock, Stages::new().paced(paced).queued_bulkhead(bulkhead.clone()));
     assert!(run(&clock, policy.call(|_| ready(Ok::<_, ()>(())))).is_ok());
     let begun = clock.now();
     let mut held = Some(bulkhead.try_acquire_owned(begun, 0).expect("there is room"));

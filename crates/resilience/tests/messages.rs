@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_resilience::{
-    BreakerConfig, BudgetConfig, BulkheadConfig, ManualClock, Pipeline, Quota, Rate, RateLimiter,
-    RetryBudget, RetryConfig, RetryPolicy, Stages, Window,
-};
+use quorate_resilience::bulkhead::BulkheadConfig;
+use quorate_resilience::circuit_breaker::{BreakerConfig, Window};
+use quorate_resilience::clock::ManualClock;
+use quorate_resilience::rate_limit::{Quota, RateLimiter};
+use quorate_resilience::retry::{BudgetConfig, RetryConfig};
+use quorate_resilience::{Pipeline, Rate, RetryBudget, RetryPolicy, Stages};
 
 fn retrying() -> Stages {
     let budget = Arc::new(RetryBudget::new(BudgetConfig::default()).expect("valid config"));

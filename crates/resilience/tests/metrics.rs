@@ -9,10 +9,11 @@ use metrics::{
     SharedString, Unit, with_local_recorder,
 };
 use quorate_core::{Jitter, Outcome, Time};
-use quorate_resilience::{
-    Breaker, BreakerConfig, BudgetConfig, Clock, Failure, ManualClock, MetricsObserver, Pipeline, Rate,
-    RetryBudget, RetryConfig, RetryPolicy, Stages, Verdict, Window,
-};
+use quorate_resilience::circuit_breaker::{BreakerConfig, Window};
+use quorate_resilience::clock::{Clock, ManualClock};
+use quorate_resilience::events::MetricsObserver;
+use quorate_resilience::retry::{BudgetConfig, RetryConfig};
+use quorate_resilience::{Breaker, Failure, Pipeline, Rate, RetryBudget, RetryPolicy, Stages, Verdict};
 
 /// Everything that was recorded, by name and labels: sums of counters, values of gauges, and of histograms.
 #[derive(Clone, Default)]
@@ -98,7 +99,7 @@ fn each_call_is_counted_once_by_how_it_ended_with_what_it_took() {
         Err(_) => Verdict::Failure(Failure::new(Outcome::NotDone)),
     };
     let call = |fails: u32| {
-        let op = |ctx: quorate_resilience::CallContext| {
+        let op = |ctx: quorate_resilience::pipeline::CallContext| {
             clock.advance(Duration::from_millis(10));
             if ctx.attempt <= fails { Err("no") } else { Ok(1) }
         };

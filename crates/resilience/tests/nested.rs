@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use crate::fixture::{budget, clock, millis, pipeline, retries};
 use quorate_core::Outcome;
-use quorate_resilience::{
-    AdaptiveLimiter, Aimd, AimdConfig, Breaker, BreakerConfig, BreakerState, ByCallError, CallContext,
-    CallError, Clock, Deadline, Failure, Hint, ManualClock, NoRetry, Stages, Verdict,
-};
+use quorate_resilience::adaptive_concurrency::{AdaptiveLimiter, Aimd, AimdConfig};
+use quorate_resilience::circuit_breaker::{BreakerConfig, BreakerState};
+use quorate_resilience::clock::{Clock, ManualClock};
+use quorate_resilience::pipeline::{ByCallError, CallContext, CallError};
+use quorate_resilience::retry::{Hint, NoRetry};
+use quorate_resilience::timeout::Deadline;
+use quorate_resilience::{Breaker, Failure, Stages, Verdict};
 
 type Answer = Result<(), &'static str>;
 
@@ -101,7 +104,7 @@ fn a_short_deadline_honoured_inside_opens_no_outer_breaker() {
 
 #[test]
 fn answers_that_are_no_failures_inside_are_successes_outside() {
-    let seen = [false, true].map(|is_nested| breaker_after(is_nested, Verdict::Neither));
+    let seen = [false, true].map(|is_nested| breaker_after(is_nested, Verdict::IGNORE));
     assert_eq!(seen, [(BreakerState::Closed, 30); 2]);
 }
 

@@ -7,10 +7,11 @@ use std::task::Poll;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use quorate_resilience::{
-    Clock, CubicLimiter, Ended, FairQueueConfig, Gate, PacedLimiter, Pipeline, Quota, RateLimiter,
-    SharedThrottle, Stages, Time, TokioClock,
-};
+use quorate_resilience::client_throttle::CubicLimiter;
+use quorate_resilience::clock::Clock;
+use quorate_resilience::pipeline::{Ended, Gate};
+use quorate_resilience::rate_limit::{FairQueueConfig, PacedLimiter, Quota, RateLimiter, SharedThrottle};
+use quorate_resilience::{Pipeline, Stages, Time, TokioClock};
 
 use crate::fixture::{SECOND, clock, millis, pipeline, poll};
 

@@ -8,12 +8,17 @@ use std::time::Duration;
 
 use crate::fixture::{SECOND, budget, clock, millis, not_done, pipeline, poll, run};
 use quorate_core::{Outcome, Time};
-use quorate_resilience::{
-    AdaptiveTimeout, Breaker, BreakerConfig, BreakerState, CallErrorKind, Clock, Deadline, EventKind, Gate,
-    HedgeConfig, HedgePolicy, LastGood, NoRetry, PacedLimiter, Pipeline, Quota, Rate, RateLimiter, Recorder,
-    Registry, RegistryError, RejectedBy, RetryConfig, RetryPolicy, SlidingCounter, SlidingLog, StageError,
-    StageWarning, Stages, TimeoutConfig, Timer, Verdict, Window,
-};
+use quorate_resilience::circuit_breaker::{BreakerConfig, BreakerState, Window};
+use quorate_resilience::clock::{Clock, Timer};
+use quorate_resilience::error::RejectedBy;
+use quorate_resilience::events::{EventKind, Recorder};
+use quorate_resilience::fallback::LastGood;
+use quorate_resilience::hedge::{HedgeConfig, HedgePolicy};
+use quorate_resilience::pipeline::{CallErrorKind, Gate, Registry, RegistryError, StageError, StageWarning};
+use quorate_resilience::rate_limit::{PacedLimiter, Quota, RateLimiter, SlidingCounter, SlidingLog};
+use quorate_resilience::retry::{NoRetry, RetryConfig};
+use quorate_resilience::timeout::{AdaptiveTimeout, Deadline, TimeoutConfig};
+use quorate_resilience::{Breaker, Pipeline, Rate, RetryPolicy, Stages, Verdict};
 
 fn retry(attempts: u32) -> RetryPolicy {
     crate::fixture::retries(attempts, budget(100, 100))
@@ -77,7 +82,7 @@ fn a_failure_is_tried_again_after_its_pause() {
     let policy = pipeline(&clock, Stages::new().retry(retry(3)).observer(Arc::new(recorder.clone())));
     let begun = clock.now();
     let call = policy.call(|ctx| ready(if ctx.attempt < 3 { Err("no") } else { Ok(ctx.attempt) }));
-    assert_eq!(run(&clock, call.judged(not_done)), Ok(3));
+    assert_eq!(run(&clock, call.classify(not_done)), Ok(3));
     assert_eq!(clock.now().since(begun), millis(50 + 100));
     let failed = |attempt| EventKind::AttemptFailed { attempt, outcome: Outcome::NotDone };
     let retrying = |attempt, pause| EventKind::Retrying { attempt, pause: millis(pause) };
@@ -149,8 +154,9 @@ fn an_answer_that_is_no_failure_is_a_success_for_the_breaker() {
     let breaker = breaker();
     let policy = pipeline(&clock, Stages::new().retry(retry(9)).breaker(breaker.clone()));
     for _ in 0..9 {
-        let call =
-            policy.call(|_| ready(Err::<(), _>("not found"))).judged(|_: &Result<(), &str>| Verdict::Neither);
+        let call = policy
+            .call(|_| ready(Err::<(), _>("not found")))
+            .classify(|_: &Result<(), &str>| Verdict::IGNORE);
         assert_eq!(run(&clock, call).expect_err("it isn't there").attempts(), 1);
         let counts = breaker.counts(clock.now());
         assert_eq!((counts.total > 0, counts.failed), (true, 0));
@@ -345,7 +351,7 @@ fn a_pause_can_be_dropped() {
     let clock = clock();
     let policy = pipeline(&clock, Stages::new().retry(retry(9)));
     {
-        let mut call = pin!(policy.call(|_| ready(Err::<(), _>("no"))).judged(not_done));
+        let mut call = pin!(policy.call(|_| ready(Err::<(), _>("no"))).classify(not_done));
         assert!(poll(call.as_mut()).is_pending());
         assert_eq!(clock.sleepers(), 1);
     }
@@ -358,7 +364,7 @@ fn the_operations_error_is_kept_when_its_retry_is_rejected() {
     let config = BreakerConfig { window: Window::Calls(1), minimum_calls: 1, ..BreakerConfig::default() };
     let breaker = Arc::new(Breaker::new(config).expect("it is right"));
     let policy = pipeline(&clock, Stages::new().retry(retry(3)).breaker(breaker));
-    let call = policy.call(|_| ready(Err::<(), _>("the disk is full"))).judged(not_done);
+    let call = policy.call(|_| ready(Err::<(), _>("the disk is full"))).classify(not_done);
     let error = run(&clock, call).expect_err("it fails");
     assert_eq!(error.rejected().map(|rejected| rejected.reason), Some(RejectedBy::BreakerOpen));
     assert_eq!(error.inner(), Some(&"the disk is full"));
@@ -505,8 +511,9 @@ fn a_timeout_follows_what_calls_take_and_does_not_get_stuck() {
 fn a_blocking_call_waits_for_the_requested_delays() {
     let clock = clock();
     let policy = pipeline(&clock, Stages::new().timeout(SECOND).retry(retry(3)));
-    let op =
-        |ctx: quorate_resilience::CallContext| if ctx.attempt < 3 { Err("no") } else { Ok(ctx.deadline) };
+    let op = |ctx: quorate_resilience::pipeline::CallContext| {
+        if ctx.attempt < 3 { Err("no") } else { Ok(ctx.deadline) }
+    };
     let begun = clock.now();
     let answer = policy.call_blocking_with(Default::default(), op, not_done, |pause| clock.advance(pause));
     assert_eq!(answer, Ok(Deadline::after(begun, SECOND)));
@@ -533,7 +540,7 @@ fn pauses_of_two_calls_differ() {
     let pause = || {
         let begun = clock.now();
         let call = policy.call(|ctx| ready(if ctx.attempt < 2 { Err("no") } else { Ok(()) }));
-        run(&clock, call.judged(not_done)).expect("the second works");
+        run(&clock, call.classify(not_done)).expect("the second works");
         clock.now().since(begun)
     };
     assert_ne!(pause(), pause());
@@ -544,18 +551,21 @@ fn a_custom_gate_is_released_once_per_admission() {
     #[derive(Default)]
     struct Counted(AtomicU32, AtomicU32);
     impl Gate for Counted {
-        fn enter(&self, _: Time) -> Result<quorate_resilience::Pass, quorate_resilience::Rejected> {
+        fn enter(
+            &self,
+            _: Time,
+        ) -> Result<quorate_resilience::pipeline::Pass, quorate_resilience::error::Rejected> {
             self.0.fetch_add(1, Ordering::Relaxed);
-            Ok(quorate_resilience::Pass::default())
+            Ok(quorate_resilience::pipeline::Pass::default())
         }
-        fn leave(&self, _: u64, _: Time, _: Time, _: quorate_resilience::Ended) {
+        fn leave(&self, _: u64, _: Time, _: Time, _: quorate_resilience::pipeline::Ended) {
             self.1.fetch_add(1, Ordering::Relaxed);
         }
     }
     let clock = clock();
     let gate = Arc::new(Counted::default());
     let policy = pipeline(&clock, Stages::new().retry(retry(4)).gate("counted", gate.clone()));
-    let call = policy.call(|_| ready(Err::<(), _>("no"))).judged(not_done);
+    let call = policy.call(|_| ready(Err::<(), _>("no"))).classify(not_done);
     assert!(run(&clock, call).is_err());
     assert_eq!((gate.0.load(Ordering::Relaxed), gate.1.load(Ordering::Relaxed)), (4, 4));
 }

@@ -11,11 +11,15 @@ use crate::fixture::{
     SECOND, budget, clock, millis, not_done, pipeline, poll, retries as retry, run, taking,
 };
 use quorate_core::Time;
-use quorate_resilience::{
-    AdaptiveTimeout, Breaker, BreakerConfig, BreakerState, Bulkhead, BulkheadConfig, Clock, Deadline,
-    EventKind, HedgeConfig, HedgePolicy, ManualClock, PacedLimiter, Pipeline, Quota, Rate, RateLimiter,
-    Recorder, RejectedBy, Stages, TimeoutConfig, Timer, Verdict, Window,
-};
+use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
+use quorate_resilience::circuit_breaker::{BreakerConfig, BreakerState, Window};
+use quorate_resilience::clock::{Clock, ManualClock, Timer};
+use quorate_resilience::error::RejectedBy;
+use quorate_resilience::events::{EventKind, Recorder};
+use quorate_resilience::hedge::{HedgeConfig, HedgePolicy};
+use quorate_resilience::rate_limit::{PacedLimiter, Quota, RateLimiter};
+use quorate_resilience::timeout::{AdaptiveTimeout, Deadline, TimeoutConfig};
+use quorate_resilience::{Breaker, Pipeline, Rate, Stages, Verdict};
 
 /// A limiter with this rate per second and a burst of one, which delays excess calls.
 fn limiter(per_second: u32) -> Arc<RateLimiter> {
@@ -89,7 +93,7 @@ fn a_reservation_of_a_second_attempt_that_is_dropped_is_given_back() {
     let stages = Stages::new().retry(retry(3, budget(100, 100)));
     let policy = pipeline(&clock, stages.paced(PacedLimiter::new(limiter.clone(), Duration::from_secs(5))));
     {
-        let mut call = pin!(policy.call(|_| ready(Err::<(), _>("no"))).judged(not_done));
+        let mut call = pin!(policy.call(|_| ready(Err::<(), _>("no"))).classify(not_done));
         assert!(poll(call.as_mut()).is_pending());
         clock.set(clock.next_due().expect("it pauses"));
         assert!(poll(call.as_mut()).is_pending(), "the limiter holds the second attempt back");
@@ -106,7 +110,7 @@ fn locally_rejected_calls_deposit_nothing_in_the_budget() {
     breaker.force_open(clock.now());
     let policy = pipeline(&clock, Stages::new().retry(retry(4, shared.clone())).breaker(breaker.clone()));
     for _ in 0..1_000 {
-        assert!(run(&clock, policy.call(|_| ready(Ok::<_, &str>(()))).judged(not_done)).is_err());
+        assert!(run(&clock, policy.call(|_| ready(Ok::<_, &str>(()))).classify(not_done)).is_err());
     }
     assert_eq!(shared.balance(clock.now()), 0);
     breaker.reset(clock.now());
@@ -116,7 +120,7 @@ fn locally_rejected_calls_deposit_nothing_in_the_budget() {
             made += 1;
             ready(Err::<(), _>("no"))
         });
-        assert!(run(&clock, call.judged(not_done)).is_err());
+        assert!(run(&clock, call.classify(not_done)).is_err());
     }
     assert_eq!(made, 15 + 3, "a fifth more");
 }
@@ -133,7 +137,7 @@ fn no_attempt_starts_at_its_deadline_however_late_the_timer_is() {
                     made += 1;
                     ready(Err::<(), _>("no"))
                 })
-                .judged(not_done)
+                .classify(not_done)
         );
         assert!(poll(call.as_mut()).is_pending());
         clock.advance(Duration::from_secs(5));
@@ -297,8 +301,8 @@ fn unlimited_hedges_are_refused() {
 fn a_classifier_and_an_observer_may_reenter_the_pipeline() {
     // No lock or guard is held while user code runs, so it may query, call and reconfigure the pipeline.
     struct Nosy(std::sync::OnceLock<Arc<Pipeline<ManualClock>>>, Arc<Breaker>);
-    impl quorate_resilience::Observer for Nosy {
-        fn observe(&self, event: &quorate_resilience::Event<'_>) {
+    impl quorate_resilience::events::Observer for Nosy {
+        fn observe(&self, event: &quorate_resilience::events::Event<'_>) {
             let policy = self.0.get().expect("it was set before the first call");
             assert_eq!(policy.name(), event.policy);
             assert_eq!(self.1.state(event.at), BreakerState::Closed);
@@ -319,7 +323,7 @@ fn a_classifier_and_an_observer_may_reenter_the_pipeline() {
         assert_eq!(again.call_blocking(|_| Ok::<_, ()>(7), |_| {}), Ok(7));
         not_done(result)
     };
-    assert_eq!(run(&clock, policy.call(|_| ready(Ok(1))).judged(judge)), Ok(1));
+    assert_eq!(run(&clock, policy.call(|_| ready(Ok(1))).classify(judge)), Ok(1));
     assert_eq!(policy.stages(), ["timeout"]);
 }
 
@@ -334,7 +338,7 @@ fn ignored_results_do_not_affect_the_adaptive_timeout() {
     let learnt = timeout.get(clock.now());
     for _ in 0..1_000 {
         let call =
-            policy.call(|_| ready(Err::<(), _>("not found"))).judged(|_: &Result<(), _>| Verdict::Neither);
+            policy.call(|_| ready(Err::<(), _>("not found"))).classify(|_: &Result<(), _>| Verdict::IGNORE);
         assert!(run(&clock, call).is_err());
     }
     assert_eq!(timeout.get(clock.now()), learnt);

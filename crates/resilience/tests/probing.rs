@@ -4,7 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_core::Time;
-use quorate_resilience::{Breaker, BreakerConfig, BreakerState, Rate, Window};
+use quorate_resilience::circuit_breaker::{BreakerConfig, BreakerState, Window};
+use quorate_resilience::{Breaker, Rate};
 
 const SECOND: Duration = Duration::from_secs(1);
 

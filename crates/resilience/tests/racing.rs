@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use crate::fixture::{SECOND, budget, clock, millis, pipeline, retries, run, taking};
 use quorate_core::Outcome;
-use quorate_resilience::{
-    Clock, EventKind, Failure, HedgeConfig, HedgePolicy, Hint, LoadShedder, ManualClock, NoRetry, Recorder,
-    ShedQueueConfig, Stages, Timer, Verdict,
-};
+use quorate_resilience::clock::{Clock, ManualClock, Timer};
+use quorate_resilience::events::{EventKind, Recorder};
+use quorate_resilience::hedge::{HedgeConfig, HedgePolicy};
+use quorate_resilience::load_shed::{LoadShedder, ShedQueueConfig};
+use quorate_resilience::retry::{Hint, NoRetry};
+use quorate_resilience::{Failure, Stages, Verdict};
 
 fn hedges(config: HedgeConfig) -> Arc<HedgePolicy> {
     Arc::new(HedgePolicy::new(config, budget(100, 100)).expect("it is right"))
@@ -26,7 +28,7 @@ fn as_many_calls_are_hedged_as_the_quantile_says() {
     for call in 0..4_000_u64 {
         // Evenly from 1 to 100 ms, in an order without a pattern; hedges are quick.
         let takes = millis(1 + call * 37 % 100);
-        let op = |ctx: quorate_resilience::CallContext| {
+        let op = |ctx: quorate_resilience::pipeline::CallContext| {
             taking(&clock, if ctx.hedge == 0 { takes } else { millis(1) })
         };
         assert!(run(&clock, policy.call(op)).is_ok());
@@ -71,7 +73,7 @@ fn race(clock: &ManualClock, hint: Hint) -> (u32, Duration, Option<NoRetry>) {
     let stages = Stages::new().idempotent().retry(retries(2, budget(100, 100))).hedge(hedges(config));
     let policy = pipeline(clock, stages);
     let (begun, made) = (clock.now(), Cell::new(0));
-    let op = |ctx: quorate_resilience::CallContext| {
+    let op = |ctx: quorate_resilience::pipeline::CallContext| {
         made.set(made.get() + 1);
         let sleep = clock.sleep(if ctx.hedge == 1 { millis(1) } else { millis(100) });
         async move {
@@ -84,7 +86,7 @@ fn race(clock: &ManualClock, hint: Hint) -> (u32, Duration, Option<NoRetry>) {
         Err(1) => Verdict::Failure(Failure::new(Outcome::NotDone).with_hint(hint)),
         Err(_) => Verdict::Failure(Failure::new(Outcome::NotDone)),
     };
-    let answer = run(clock, policy.call(op).judged(judge));
+    let answer = run(clock, policy.call(op).classify(judge));
     (made.get(), clock.now().since(begun), answer.err().and_then(|error| error.not_retried()))
 }
 

@@ -6,8 +6,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
-use quorate_resilience::{
-    EndpointChange, EndpointChanges, Health, HealthConfig, OutlierConfig, Rate, Readiness, readiness,
+use quorate_resilience::Rate;
+use quorate_resilience::health::{
+    EndpointChange, EndpointChanges, Health, HealthConfig, OutlierConfig, Readiness, readiness,
 };
 
 fn at(millis: u64) -> Time {

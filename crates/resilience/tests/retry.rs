@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{Jitter, Outcome, Rng, Time};
-use quorate_resilience::{
-    Backoff, Breaker, BreakerConfig, BudgetConfig, Failure, Hint, NoRetry, RetryBudget, RetryConfig,
-    RetryPolicy,
-};
+use quorate_resilience::circuit_breaker::BreakerConfig;
+use quorate_resilience::retry::{Backoff, BudgetConfig, Hint, NoRetry, RetryConfig};
+use quorate_resilience::{Breaker, Failure, RetryBudget, RetryPolicy};
 
 fn at(millis: u64) -> Time {
     Time::from_millis(millis)

@@ -4,8 +4,8 @@ use std::future::ready;
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
 
-use quorate_resilience::retry::retry_if_mut;
-use quorate_resilience::{RetryConfig, RetryPolicy, retry_if};
+use quorate_resilience::RetryPolicy;
+use quorate_resilience::retry::{RetryConfig, retry_if, retry_if_mut};
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::{SECOND, budget};

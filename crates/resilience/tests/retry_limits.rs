@@ -3,10 +3,13 @@
 use std::future::{pending, ready};
 use std::sync::Arc;
 
-use quorate_resilience::{
-    Bulkhead, BulkheadConfig, CallContext, Clock, Deadline, Failure, HedgeConfig, HedgePolicy, Jitter,
-    NoRetry, Outcome, RetryConfig, RetryPolicy, Rng, Stages, Time, Timer, Verdict,
-};
+use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
+use quorate_resilience::clock::{Clock, Timer};
+use quorate_resilience::hedge::{HedgeConfig, HedgePolicy};
+use quorate_resilience::pipeline::CallContext;
+use quorate_resilience::retry::{Jitter, NoRetry, RetryConfig, Rng};
+use quorate_resilience::timeout::Deadline;
+use quorate_resilience::{Failure, Outcome, RetryPolicy, Stages, Time, Verdict};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::fixture::{SECOND, budget, clock, millis, pipeline, poll, retries, run, taking};
@@ -60,7 +63,7 @@ fn an_error_releases_its_connection_for_a_hedge() {
 fn an_error_releases_its_connection_while_the_retry_is_queued() {
     let (clock, pool) = (clock(), Semaphore::new(1));
     let bulkhead = Arc::new(Bulkhead::new(BulkheadConfig { limit: 1, ..BulkheadConfig::default() }).unwrap());
-    let policy = pipeline(&clock, retrying().bulkhead_line(bulkhead.clone()));
+    let policy = pipeline(&clock, retrying().queued_bulkhead(bulkhead.clone()));
     let mut call = Box::pin(policy.call(|context| query(&pool, context)));
     assert!(poll(call.as_mut()).is_pending());
     let _other_call = bulkhead.try_acquire(clock.now()).unwrap();
@@ -151,6 +154,6 @@ fn a_permanent_failure_of_a_hedge_stops_further_hedges_and_retries() {
         async move { if context.hedge == 1 { ready(Err::<(), _>("corrupt")).await } else { pending().await } }
     });
     let error =
-        run(&clock, call.judged(|_| Verdict::Failure(Failure::permanent(Outcome::NotDone)))).unwrap_err();
+        run(&clock, call.classify(|_| Verdict::Failure(Failure::permanent(Outcome::NotDone)))).unwrap_err();
     assert_eq!((sent, error.not_retried()), (2, Some(NoRetry::Permanent)));
 }

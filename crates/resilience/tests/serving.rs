@@ -7,11 +7,15 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use quorate_core::Time;
-use quorate_resilience::{
-    AdaptiveLimiter, Admit, Aimd, AimdConfig, Bulkhead, BulkheadConfig, CallErrorKind, Caller, Clock, Dagor,
-    DagorConfig, Deadline, FairQueueConfig, KeyedLimiter, ManualClock, Pipeline, Priority, Quota, RejectedBy,
-    SharedThrottle, Stages,
-};
+use quorate_resilience::adaptive_concurrency::{AdaptiveLimiter, Aimd, AimdConfig};
+use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
+use quorate_resilience::clock::{Clock, ManualClock};
+use quorate_resilience::error::RejectedBy;
+use quorate_resilience::load_shed::{Dagor, DagorConfig};
+use quorate_resilience::pipeline::CallErrorKind;
+use quorate_resilience::rate_limit::{Admit, FairQueueConfig, KeyedLimiter, Quota, SharedThrottle};
+use quorate_resilience::timeout::Deadline;
+use quorate_resilience::{Caller, Pipeline, Priority, Stages};
 
 fn poll<F: Future>(future: F) -> Poll<F::Output> {
     pin!(future).poll(&mut Context::from_waker(Waker::noop()))

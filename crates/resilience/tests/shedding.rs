@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_core::Time;
-use quorate_resilience::{
-    Admission, AdmissionConfig, AdmissionRule, Codel, CodelConfig, Dagor, DagorConfig, FairQueue,
-    FairQueueConfig, Popped, Priority, Quota, Rate, RejectedBy, Released, ShedQueue, ShedQueueConfig,
-    Throttle,
+use quorate_resilience::client_throttle::{Admission, AdmissionConfig, AdmissionRule};
+use quorate_resilience::error::RejectedBy;
+use quorate_resilience::load_shed::{
+    Codel, CodelConfig, Dagor, DagorConfig, Popped, ShedQueue, ShedQueueConfig,
 };
+use quorate_resilience::rate_limit::{FairQueue, FairQueueConfig, Quota, Released, Throttle};
+use quorate_resilience::{Priority, Rate};
 
 fn at(millis: u64) -> Time {
     Time::from_millis(millis)
@@ -211,7 +213,7 @@ fn envoy_admission_has_the_reference_probabilities() {
 
 #[test]
 fn the_client_throttle_counts_only_overload_and_timeouts() {
-    use quorate_resilience::{Ended, Gate};
+    use quorate_resilience::pipeline::{Ended, Gate};
     let refusing = |rule, ended| {
         let admission = admission(rule);
         (0..100).for_each(|_| admission.leave(0, at(0), at(0), ended));

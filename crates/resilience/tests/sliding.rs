@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_core::Time;
-use quorate_resilience::{RejectedBy, SlidingCounter, SlidingLog};
+use quorate_resilience::error::RejectedBy;
+use quorate_resilience::rate_limit::{SlidingCounter, SlidingLog};
 
 fn at(millis: u64) -> Time {
     Time::from_millis(millis)

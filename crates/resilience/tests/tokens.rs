@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use quorate_core::{Rng, Time};
-use quorate_resilience::{
-    CubicRate, Deadline, Hint, Rate, SmoothBackoff, ThrottleBudget, TokenBudget, TokenConfig, spread_pause,
+use quorate_resilience::Rate;
+use quorate_resilience::client_throttle::CubicRate;
+use quorate_resilience::retry::{
+    Hint, SmoothBackoff, ThrottleBudget, TokenBudget, TokenConfig, spread_pause,
 };
+use quorate_resilience::timeout::Deadline;
 
 fn near(value: f64, wanted: f64) -> bool {
     (value - wanted).abs() < 1e-6 * wanted.max(1.0)

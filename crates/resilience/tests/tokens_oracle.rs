@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use quorate_core::Time;
-use quorate_resilience::{Quantile, Rate, ThrottleBudget, TokenBudget, TokenConfig};
+use quorate_resilience::retry::{ThrottleBudget, TokenBudget, TokenConfig};
+use quorate_resilience::{Quantile, Rate};
 
 proptest! {
     #[test]

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{Jitter, Time};
-use quorate_resilience::{
-    Breaker, BreakerConfig, BudgetConfig, Clock, NoRetry, Pipeline, Quota, RateLimiter, RejectedBy,
-    RetryBudget, RetryConfig, RetryPolicy, Stages, SystemClock, TokioClock, Verdict, retry,
-};
+use quorate_resilience::circuit_breaker::BreakerConfig;
+use quorate_resilience::clock::{Clock, SystemClock};
+use quorate_resilience::error::RejectedBy;
+use quorate_resilience::rate_limit::{Quota, RateLimiter};
+use quorate_resilience::retry::{BudgetConfig, NoRetry, RetryConfig, retry};
+use quorate_resilience::{Breaker, Pipeline, RetryBudget, RetryPolicy, Stages, TokioClock, Verdict};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -107,7 +109,7 @@ async fn an_async_function_is_retried_in_one_line() {
 
     let fails = || ready(Err::<(), _>(404));
     assert_eq!(retry(fails).await.unwrap_err().not_retried(), Some(NoRetry::Attempts));
-    assert_eq!(retry(fails).judged(|_| Verdict::Neither).await.unwrap_err().attempts(), 1);
+    assert_eq!(retry(fails).classify(|_| Verdict::IGNORE).await.unwrap_err().attempts(), 1);
     let slow = || async {
         tokio::time::sleep(45 * SECOND).await;
         Ok::<_, ()>(())

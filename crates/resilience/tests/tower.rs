@@ -8,10 +8,11 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use quorate_core::{Jitter, Outcome, Time};
-use quorate_resilience::{
-    Breaker, BreakerConfig, BudgetConfig, Clock, Failure, ManualClock, Pipeline, PipelineLayer, RetryBudget,
-    RetryConfig, RetryPolicy, Stages, Verdict,
-};
+use quorate_resilience::circuit_breaker::BreakerConfig;
+use quorate_resilience::clock::{Clock, ManualClock};
+use quorate_resilience::middleware::PipelineLayer;
+use quorate_resilience::retry::{BudgetConfig, RetryConfig};
+use quorate_resilience::{Breaker, Failure, Pipeline, RetryBudget, RetryPolicy, Stages, Verdict};
 use tower_layer::Layer;
 use tower_service::Service;
 
@@ -71,7 +72,7 @@ fn retries_go_to_services_that_are_ready() {
     let pipeline = Pipeline::new("test", clock.clone(), Stages::new().retry(retry)).expect("it makes sense");
     let service = strict(2);
     let calls = service.calls.clone();
-    let mut service = PipelineLayer::new(Arc::new(pipeline)).judged(not_done).layer(service);
+    let mut service = PipelineLayer::new(Arc::new(pipeline)).classify(not_done).layer(service);
     assert_eq!(service.poll_ready(&mut context()), Poll::Ready(Ok(())));
     let mut answer = pin!(service.call(21));
     for _ in 0..2 {

@@ -7,10 +7,14 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use quorate_core::Time;
-use quorate_resilience::{
-    Breaker, BreakerConfig, BreakerState, CallContext, CallError, Caller, Clock, Deadline, KeyedLimiter,
-    ManualClock, PacedLimiter, Pipeline, PipelineLayer, Quota, RateLimiter, RejectedBy, Stages, Timer,
-};
+use quorate_resilience::circuit_breaker::{BreakerConfig, BreakerState};
+use quorate_resilience::clock::{Clock, ManualClock, Timer};
+use quorate_resilience::error::RejectedBy;
+use quorate_resilience::middleware::PipelineLayer;
+use quorate_resilience::pipeline::{CallContext, CallError};
+use quorate_resilience::rate_limit::{KeyedLimiter, PacedLimiter, Quota, RateLimiter};
+use quorate_resilience::timeout::Deadline;
+use quorate_resilience::{Breaker, Caller, Pipeline, Stages};
 use tower::limit::ConcurrencyLimitLayer;
 use tower::{Layer, Service, ServiceBuilder, service_fn};
 

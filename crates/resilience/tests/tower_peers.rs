@@ -7,11 +7,16 @@ use std::task::Poll;
 use std::time::Duration;
 
 use quorate_core::{Jitter, Outcome, Time};
-use quorate_resilience::{
-    Breaker, BreakerConfig, BudgetConfig, Bulkhead, BulkheadConfig, CallError, CallErrorKind, Clock,
-    EventKind, Failure, HedgeConfig, HedgePolicy, ManualClock, PacedLimiter, Pipeline, PipelineLayer, Quota,
-    RateLimiter, Recorder, RetryBudget, RetryConfig, RetryPolicy, StageError, Stages, Verdict,
-};
+use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
+use quorate_resilience::circuit_breaker::BreakerConfig;
+use quorate_resilience::clock::{Clock, ManualClock};
+use quorate_resilience::events::{EventKind, Recorder};
+use quorate_resilience::hedge::{HedgeConfig, HedgePolicy};
+use quorate_resilience::middleware::PipelineLayer;
+use quorate_resilience::pipeline::{CallError, CallErrorKind, StageError};
+use quorate_resilience::rate_limit::{PacedLimiter, Quota, RateLimiter};
+use quorate_resilience::retry::{BudgetConfig, RetryConfig};
+use quorate_resilience::{Breaker, Failure, Pipeline, RetryBudget, RetryPolicy, Stages, Verdict};
 use tokio_test::{assert_pending, assert_ready_err, assert_ready_ok, task};
 use tower::{Service, ServiceBuilder, ServiceExt};
 use tower_test::mock::{self, Mock};
@@ -343,7 +348,7 @@ async fn later_stages_do_not_repeat_a_single_use_request() {
     pipeline.reconfigure(retries()).expect("it makes sense");
     let mut answer = task::spawn(service.ready().await.expect("it is").call(Streamed(6)));
     let error = assert_ready_err!(answer.poll());
-    assert_eq!((error.attempts(), error.not_retried()), (1, Some(quorate_resilience::NoRetry::Once)));
+    assert_eq!((error.attempts(), error.not_retried()), (1, Some(quorate_resilience::retry::NoRetry::Once)));
     pipeline.reconfigure(hedges()).expect("it makes sense");
     let once = service.ready().await.expect("it is");
     assert_ready_err!(task::spawn(once.call(Streamed(7))).poll());
@@ -356,7 +361,7 @@ async fn a_fallback_answers_for_a_service_and_may_take_its_time() {
     let stages = Stages::new().timeout(millis(10)).observer(Arc::new(recorder.clone()));
     let timer = clock.clone();
     let fallback = move |error: CallError<Boxed>| {
-        let sleep = quorate_resilience::Timer::sleep(&timer, millis(5));
+        let sleep = quorate_resilience::clock::Timer::sleep(&timer, millis(5));
         async move {
             sleep.await;
             if error.is_timeout() { Ok(99) } else { Err(error) }
@@ -402,7 +407,8 @@ async fn classifiers_see_responses() {
         Ok(503) => Verdict::Failure(Failure::new(Outcome::NotDone)),
         _ => Verdict::Success,
     };
-    let (mut service, mut handle) = mock::spawn_layer::<u32, u32, _>(layer(&clock, retries()).judged(judge));
+    let (mut service, mut handle) =
+        mock::spawn_layer::<u32, u32, _>(layer(&clock, retries()).classify(judge));
     assert_ready_ok!(service.poll_ready());
     let mut answer = task::spawn(service.call(1));
     assert_request_eq!(handle, 1).send_response(503);

@@ -3,10 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_resilience::{
-    Breaker, BreakerConfig, CallContext, Caller, Clock, Deadline, Failure, HedgeConfig, HedgePolicy,
-    ManualClock, Outcome, PipelineLayer, Stages, Time, Verdict,
-};
+use quorate_resilience::circuit_breaker::BreakerConfig;
+use quorate_resilience::clock::{Clock, ManualClock};
+use quorate_resilience::hedge::{HedgeConfig, HedgePolicy};
+use quorate_resilience::middleware::PipelineLayer;
+use quorate_resilience::pipeline::CallContext;
+use quorate_resilience::timeout::Deadline;
+use quorate_resilience::{Breaker, Caller, Failure, Outcome, Stages, Time, Verdict};
 use tokio_test::{assert_pending, assert_ready_err, assert_ready_ok, task};
 use tower::limit::ConcurrencyLimit;
 use tower::{BoxError, Layer, Service, ServiceExt};
@@ -16,7 +19,8 @@ use crate::fixture::{SECOND, budget, clock, millis, pipeline, retries, run};
 
 /// A request is its deadline header: the time that it has left.
 type Backend = Mock<Duration, ()>;
-type Response = std::pin::Pin<Box<dyn Future<Output = Result<(), quorate_resilience::CallError<BoxError>>>>>;
+type Response =
+    std::pin::Pin<Box<dyn Future<Output = Result<(), quorate_resilience::pipeline::CallError<BoxError>>>>>;
 
 struct Setup {
     clock: ManualClock,
@@ -40,7 +44,8 @@ fn send(stages: Stages) -> Setup {
         Err(_) => Verdict::Failure(Failure::new(Outcome::Unknown)),
     };
     let policy = Arc::new(pipeline(&clock, stages.breaker(breaker.clone()).timeout(millis(500))));
-    let service = PipelineLayer::new(policy).judged(judge).with_context((read, write)).layer(limited.clone());
+    let service =
+        PipelineLayer::new(policy).classify(judge).with_context((read, write)).layer(limited.clone());
     let mut response = task::spawn(Box::pin(service.oneshot(Duration::ZERO)) as Response);
     assert_pending!(response.poll());
     Setup { clock, breaker, limited, backend, response }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use quorate_core::NodeId;
 
 use crate::encoding::{Kind, Reader, Writer};
-use crate::hash::below;
+use crate::hash::{KeyHash, PlacementId, below};
 use crate::node::sorted;
-use crate::{Error, KeyHash, Node, Placement, PlacementId, distinct};
+use crate::{Error, Node, Placement, distinct};
 
 /// AnchorHash: consistent hashing with minimal movement, arbitrary removal and near-constant lookup time.
 ///

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use quorate_core::NodeId;
 
-use crate::hash::{below, mix};
+use crate::hash::{KeyHash, below, mix};
 use crate::sync::{AtomicU64, Ordering, fence};
-use crate::{Error, KeyHash, Ring};
+use crate::{Error, Ring};
 
 /// Consistent hashing with bounded loads: limits each node to `1 + c` times its share of in-flight requests.
 ///

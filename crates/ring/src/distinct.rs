@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_core::NodeId;
 
-use crate::KeyHash;
-use crate::hash::mix;
+use crate::hash::{KeyHash, mix};
 
 /// Appends up to `count` distinct nodes: the hash's owner, then the owners of hashes derived from it. After
 /// many attempts without a new node, appends the rest in order. The prefix does not depend on `count`.

@@ -4,7 +4,8 @@ use quorate_core::internal::write_varint;
 use quorate_core::wire;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{Error, Node, PlacementId};
+use crate::hash::PlacementId;
+use crate::{Error, Node};
 
 /// The type of an encoding or a digest: the second letter of its header.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -4,7 +4,8 @@ use std::fmt::{self, Display};
 
 use quorate_core::NodeId;
 
-use crate::{Error, KeyHash, Node, Ring, RingConfig};
+use crate::hash::KeyHash;
+use crate::{Error, Node, Ring, RingConfig};
 
 /// A consistent hash ring over your own node type, such as `String` or `SocketAddr`.
 ///
@@ -205,7 +206,7 @@ impl<N> HashRing<N> {
     }
 
     /// The underlying ring, for [`Replicas`](crate::Replicas), [`Bounded`](crate::Bounded),
-    /// [`diff`](crate::diff) and [`Ring::digest`]. Translate its IDs with [`id`](Self::id) and
+    /// [`diff`](crate::ring::diff) and [`Ring::digest`]. Translate its IDs with [`id`](Self::id) and
     /// [`node`](Self::node).
     pub fn ring(&self) -> &Ring {
         &self.ring

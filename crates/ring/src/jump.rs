@@ -3,7 +3,8 @@
 use quorate_core::NodeId;
 
 use crate::encoding::{Kind, digest};
-use crate::{Error, KeyHash, NODES_MAX, Placement, PlacementId, distinct};
+use crate::hash::{KeyHash, PlacementId};
+use crate::{Error, NODES_MAX, Placement, distinct};
 
 /// Jump consistent hash: maps keys to numbered shards without a table.
 ///

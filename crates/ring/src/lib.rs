@@ -95,14 +95,6 @@ pub use ring::{RingConfig, Walk};
 pub use slots::Slots;
 pub use topology::Location;
 
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {
-    hashing::{KeyHash, PlacementId},
-    load::{Held, HeldOwned},
-    movement::{Diff, Moved, ReplicaMove, SlotMove, SlotPlan, diff, diff_owners},
-};
-
 /// The maximum number of nodes in a placement: 2²⁴. Some types have a lower limit.
 pub const NODES_MAX: usize = 1 << 24;
 

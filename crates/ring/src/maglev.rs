@@ -6,9 +6,9 @@ use std::collections::BinaryHeap;
 use quorate_core::NodeId;
 
 use crate::encoding::{Kind, digest};
-use crate::hash::{below, mix, node_seed};
+use crate::hash::{KeyHash, PlacementId, below, mix, node_seed};
 use crate::node::sorted;
-use crate::{Error, KeyHash, Node, Placement, PlacementId};
+use crate::{Error, Node, Placement};
 
 /// Maglev hashing: one table lookup and near-perfect balance, at the cost of extra key movement.
 ///

@@ -7,9 +7,9 @@ use wide::{CmpEq, i8x16, i16x16};
 
 use crate::encoding::{Kind, digest};
 use crate::fixed::negative_log2;
-use crate::hash::{mix, node_seed};
+use crate::hash::{KeyHash, PlacementId, mix, node_seed};
 use crate::node::{changed, sorted};
-use crate::{Change, Error, KeyHash, Node, Placement, PlacementId};
+use crate::{Change, Error, Node, Placement};
 
 /// Rendezvous (highest random weight) hashing: each node scores the key, and the best score wins.
 ///

@@ -2,9 +2,10 @@
 
 use quorate_core::NodeId;
 
-use crate::ring::replica_moves;
+use crate::hash::KeyHash;
+use crate::ring::{ReplicaMove, replica_moves};
 use crate::topology::Topology;
-use crate::{Error, KeyHash, Location, Placement, ReplicaMove, Ring};
+use crate::{Error, Location, Placement, Ring};
 
 /// Zone- and rack-aware replica placement on a ring, like Cassandra's NetworkTopologyStrategy.
 ///
@@ -84,7 +85,7 @@ impl Replicas {
     }
 
     /// Returns the hash ranges whose set of `count` replicas differs in `after`, like
-    /// [`diff_owners`](crate::diff_owners). Both the rings and the locations may differ. Costs two replica
+    /// [`diff_owners`](crate::ring::diff_owners). Both the rings and the locations may differ. Costs two replica
     /// lookups per virtual node of either ring.
     pub fn diff(&self, after: &Self, count: usize) -> Vec<ReplicaMove> {
         let owners = |replicas: &Self, hash| replicas.owners_of(hash, count);

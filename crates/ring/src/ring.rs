@@ -9,8 +9,9 @@ use std::sync::Arc;
 use quorate_core::NodeId;
 
 use crate::encoding::{Kind, digest};
+use crate::hash::{KeyHash, PlacementId};
 use crate::node::{changed, sorted};
-use crate::{Change, Error, KeyHash, Node, Placement, PlacementId};
+use crate::{Change, Error, Node, Placement};
 
 mod build;
 mod codec;

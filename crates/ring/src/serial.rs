@@ -6,7 +6,8 @@ use serde::de::Error as _;
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::{Error, HashRing, PlacementId, Ring, RingConfig};
+use crate::hash::PlacementId;
+use crate::{Error, HashRing, Ring, RingConfig};
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename = "HashRing", deny_unknown_fields)]

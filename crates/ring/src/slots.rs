@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::NodeId;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::hash::{below, mix};
+use crate::hash::{KeyHash, below, mix};
 use crate::node::{changed, sorted};
 use crate::rendezvous::rank;
-use crate::{Change, Error, KeyHash, Node, Placement};
+use crate::{Change, Error, Node, Placement};
 
 mod codec;
 mod copies;
@@ -53,7 +53,7 @@ pub use plan::{SlotMove, SlotPlan};
 ///
 /// # Placement specification
 ///
-/// A key hash `h` maps to slot `below(h, slots)` (see [`PlacementId`](crate::PlacementId)). After the slot's
+/// A key hash `h` maps to slot `below(h, slots)` (see [`PlacementId`](crate::hash::PlacementId)). After the slot's
 /// replicas, [`owners`](Self::owners) ranks the other nodes as [`Rendezvous`](crate::Rendezvous) does for the
 /// hash `mix(slot)`. The planner's choices may change between releases.
 #[doc(alias("hash slots", "vbucket", "partition table", "sharding"))]

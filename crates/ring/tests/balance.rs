@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_ring::movement::diff;
 use quorate_ring::*;
 
 const KEYS: u32 = 1_000_000;

@@ -2,6 +2,8 @@
 
 use std::fmt::Write;
 
+use quorate_ring::hashing::{KeyHash, PlacementId};
+use quorate_ring::movement::{Diff, diff};
 use quorate_ring::*;
 
 /// The published value for the empty input and the two-byte ones around it are those of the reference

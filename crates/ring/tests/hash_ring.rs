@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use proptest::prelude::*;
-use quorate_ring::{Error, HashRing, KeyHash, Location, Node, PlacementId, Ring, RingConfig};
+use quorate_ring::hashing::{KeyHash, PlacementId};
+use quorate_ring::{Error, HashRing, Location, Node, Ring, RingConfig};
 
 const NAMES: [&str; 3] = ["10.0.0.1:6379", "10.0.0.2:6379", "[::1]:6379"];
 

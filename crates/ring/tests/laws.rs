@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
+use quorate_ring::hashing::KeyHash;
+use quorate_ring::movement::{Diff, diff, diff_owners};
 use quorate_ring::{
-    Anchor, Change, Diff, Error, Jump, KeyHash, Maglev, Node, NodeId, Placement, Rendezvous, Ring,
-    RingConfig, Slots, diff, diff_owners,
+    Anchor, Change, Error, Jump, Maglev, Node, NodeId, Placement, Rendezvous, Ring, RingConfig, Slots,
 };
 use xxhash_rust::xxh3::xxh3_64;
 

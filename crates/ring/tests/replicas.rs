@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use quorate_ring::{
-    Change, Error, KeyHash, Location, Node, NodeId, Placement, ReplicaMove, Replicas, Ring, RingConfig, Slots,
-};
+use quorate_ring::hashing::KeyHash;
+use quorate_ring::movement::ReplicaMove;
+use quorate_ring::{Change, Error, Location, Node, NodeId, Placement, Replicas, Ring, RingConfig, Slots};
 
 /// Nodes with a zone and a rack each.
 fn places() -> impl Strategy<Value = BTreeMap<u64, (u8, u8)>> {

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
-use quorate_ring::{Change, Error, Node, NodeId, SlotMove, SlotPlan, Slots};
+use quorate_ring::movement::{SlotMove, SlotPlan};
+use quorate_ring::{Change, Error, Node, NodeId, Slots};
 use xxhash_rust::xxh3::xxh3_64;
 
 fn nodes() -> impl Strategy<Value = Vec<Node>> {

@@ -12,7 +12,7 @@ use quorate_raft::recovery::offline::Replica;
 #[doc(no_inline)]
 pub use quorate_raft::storage::EntryId;
 use quorate_raft::storage::Storage;
-use quorate_wal::Disk;
+use quorate_wal::disk::Disk;
 
 use crate::client::backup_file::{Reader, file_error};
 use crate::{Config, Error, Shard};

@@ -40,7 +40,7 @@ use quorate_raft::links::TransportGroups;
 use quorate_raft::status::StopReason;
 use quorate_raft::{Log, Node};
 use quorate_transport::{NodeIdentity, Transport};
-use quorate_wal::Disk;
+use quorate_wal::disk::Disk;
 use tokio::sync::{Notify, RwLock, watch};
 use tokio::time::{Instant, timeout};
 use tracing::Instrument;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use quorate_sharded::recovery::{check_backup, verify_backup};
 use quorate_sharded::{Config, Error, Handle};
-use quorate_transport::Faults;
+use quorate_transport::faulty::Faults;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
@@ -204,7 +204,7 @@ async fn a_slow_download_outlasts_short_interruptions() {
             sleep(ms(8000)).await;
             cluster.network.isolate(100.into());
             sleep(ms(1500)).await;
-            cluster.network.mend_all();
+            cluster.network.heal_all();
         }
     };
     let ((_directory, path), ()) = tokio::join!(back_up(&cluster), interrupt);

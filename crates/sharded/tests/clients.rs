@@ -7,7 +7,8 @@ use bytes::Bytes;
 use quorate_core::{NodeId, Outcome};
 use quorate_sharded::{Client, Handle, Log, PROTOCOL, Server, Shard};
 use quorate_test_support::transport::{Forward, Wrapper};
-use quorate_transport::{Bincode, Codec, MemoryNetwork, Rpc, SelfDescribing};
+use quorate_transport::codec::{Bincode, Codec, SelfDescribing};
+use quorate_transport::{MemoryNetwork, Rpc};
 use quorate_wal::SimulatedDisk;
 use tokio::time::Instant;
 
@@ -82,7 +83,7 @@ async fn a_client_of_an_earlier_release_gets_the_map_but_cannot_act_as_a_node() 
     let network = MemoryNetwork::new(1.into());
     let (_server, transport) = (start(&network, SimulatedDisk::new(1), 1).await, network.join(202.into()));
     let call = async |request: Request| {
-        Rpc::<Bytes, Bytes>::new(PROTOCOL)
+        Rpc::<Bytes, Bytes>::frozen(PROTOCOL)
             .call(&transport, 1.into(), &SelfDescribing::new().encode(&request).unwrap())
             .await
     };

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use quorate_sharded::handle::Events;
 use quorate_sharded::{Client, Config, Event, Handle, Log, Server, Shard, Status};
-use quorate_transport::{Faults, Faulty, MemoryNetwork, MemoryTransport, Transport};
+use quorate_transport::faulty::{Faults, Faulty};
+use quorate_transport::memory::MemoryTransport;
+use quorate_transport::{MemoryNetwork, Transport};
 use quorate_wal::SimulatedDisk;
 use tokio::time::{sleep, timeout};
 

@@ -2,7 +2,8 @@
 
 use quorate_sharded::raft::status::Event as RaftEvent;
 use quorate_sharded::{Event, Handle, Log, recovery};
-use quorate_wal::{Disk, SimulatedDisk};
+use quorate_wal::SimulatedDisk;
+use quorate_wal::disk::Disk;
 use tokio::time::sleep;
 
 use crate::cluster::{ShardedCluster, scan, until_event};

@@ -23,7 +23,7 @@ async fn cut_off_from_coordinator(cluster: &ShardedCluster) -> (u64, u64) {
         if cluster.servers[&node].status().is_stale {
             return (node, other);
         }
-        cluster.network.mend_all();
+        cluster.network.heal_all();
         sleep(ms(1000)).await;
     }
     panic!("no cut has left a node behind");
@@ -52,7 +52,7 @@ async fn a_range_that_leaves_a_lagging_node_and_returns_gives_its_old_replica_no
     let steps = cluster.servers[&coordinator].status().steps;
     assert!(matches!(steps[..], [Step::AddReplica { node, .. }] if node.get() == lagging), "{steps:?}");
 
-    cluster.network.mend_all();
+    cluster.network.heal_all();
     client.drain(4).await.unwrap();
     assert!(stored.iter().any(|group| !cluster.log(lagging).groups().contains(group)));
     cluster.kill(4).await;

@@ -317,7 +317,7 @@ async fn survivors_outside_the_seed_find_each_other() {
     for node in 1..=5 {
         cluster.kill(node).await;
     }
-    cluster.network.mend_all();
+    cluster.network.heal_all();
     recovery::force_recover(&config(5, 3), &cluster.log(5)).unwrap();
     assert!(matches!(recovery::force_rejoin(&config(5, 3), &cluster.log(5)), Err(RecoveryError::OnlyCopy)));
     recovery::force_rejoin(&config(4, 3), &cluster.log(4)).unwrap();
@@ -430,7 +430,7 @@ async fn a_range_that_serves_without_reaching_the_coordinator_is_left_alone() {
         let error = operator.recover_range(status.ranges[range].partition.id()).await.unwrap_err();
         assert!(error.to_string().contains("does not answer the coordinator"), "{error}");
         assert_eq!(user.propose(&key, Command::Append(1)).await, Ok(1));
-        cluster.network.mend_all();
+        cluster.network.heal_all();
         return assert_eq!(scan(&operator).await[&key].history, [1]);
     }
     panic!("the coordinator had a replica of each range");

@@ -172,7 +172,7 @@ async fn move_coordinator_off(cluster: &mut ShardedCluster, holders: &[u64]) {
         nodes.iter().for_each(|node| cluster.network.cut((*node).into(), 7.into()));
         sleep(ms(2000)).await;
         let state = cluster.servers[&node].status().node(7).unwrap().state;
-        cluster.network.mend_all();
+        cluster.network.heal_all();
         sleep(ms(1000)).await;
         if state == NodeState::Up {
             return cluster.set_faults(|faults| faults.delay = ms(10));

@@ -18,7 +18,7 @@ async fn hosts_can_be_replaced_under_new_ids_as_soon_as_the_previous_is_ready() 
         sleep(ms(2000)).await;
         cluster.network.isolate(1.into());
         sleep(ms(2000)).await;
-        cluster.network.mend_all();
+        cluster.network.heal_all();
         sleep(ms(1500)).await;
         cluster.kill(new).await;
         cluster.start(new).await;

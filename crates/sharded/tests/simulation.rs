@@ -18,8 +18,9 @@ use quorate_core::NodeId;
 use quorate_sharded::partition::{PartitionId, Step};
 use quorate_sharded::{NodeState, RangeStatus, Status};
 use quorate_sim::check::{Budget, Register};
+use quorate_sim::clients::Recorder;
 use quorate_sim::driver::{self, Cluster, Plan};
-use quorate_sim::{Faults, Promise, Recorder, Run, Seeds, Violation};
+use quorate_sim::{Faults, Promise, Run, Seeds, Violation};
 use quorate_wal::SimulatedDisk;
 
 use self::backups::Backups;

@@ -56,7 +56,7 @@ pub use crate::recorder::{Recorder, Ticket};
 ///     })?;
 ///     clients.recorder().demand_linearizable(&Register::default(), &Budget::default(), &run.trace)
 /// });
-/// # Ok::<(), quorate_sim::SeedsError>(())
+/// # Ok::<(), quorate_sim::seeds::SeedsError>(())
 /// ```
 #[doc(alias("workload", "load generator"))]
 #[derive(Debug)]

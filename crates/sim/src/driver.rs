@@ -24,13 +24,13 @@
 //!         Ok(())
 //!     })
 //! });
-//! # Ok::<(), quorate_sim::SeedsError>(())
+//! # Ok::<(), quorate_sim::seeds::SeedsError>(())
 //! ```
 //!
 //! # Faults
 //!
 //! Nodes communicate over a [`MemoryNetwork`](quorate_transport::MemoryNetwork) wrapped in
-//! [`Faulty`](quorate_transport::Faulty). Messages can be lost, duplicated, delayed and reordered. Links can
+//! [`Faulty`](quorate_transport::faulty::Faulty). Messages can be lost, duplicated, delayed and reordered. Links can
 //! be cut, slowed or clogged. Nodes can crash and restart.
 //!
 //! Corruption, process pauses and clock faults are not supported; all nodes share Tokio's clock. The program

@@ -54,7 +54,7 @@ pub struct Faults {
     /// Crashes of newly elected leaders, which expose bugs at the start of a term.
     pub coups: Option<Coup>,
     /// The maximum number of nodes down at once, or `None` for no limit. Scheduled crashes beyond it are
-    /// skipped. Nodes that crash themselves should consult [`Allowance`](crate::Allowance).
+    /// skipped. Nodes that crash themselves should consult [`Allowance`](crate::world::Allowance).
     pub down_max: Option<usize>,
     /// The schedule of process pauses. A paused node's clock keeps running.
     pub pauses: Option<Rhythm>,

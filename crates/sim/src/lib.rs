@@ -55,16 +55,3 @@ pub use {
     seeds::{Run, Seeds},
     world::World,
 };
-
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use {
-    clients::{Answers, Asked, Clients, Recorder, RequestId, Ticket},
-    explore::{CounterExample, Explored, Explorer, Level, Scene},
-    faults::{ClockPromise, Clocks, Coup, DiskPromise, Disks, Rhythm, Victim},
-    links::{Link, Network, Partition, PartitionKind},
-    node::{Core, Fingerprint, NO_FINGERPRINT, Start, WallClock, Wired, Wiring},
-    seeds::{Draw, Failure, Reduction, ReductionError, SeedsError, Shrunk, Strike, StrikeKind, Summary},
-    traces::{Loss, Record, Trace, What},
-    world::{Allowance, Step, StepKind},
-};

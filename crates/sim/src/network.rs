@@ -130,18 +130,11 @@ impl Network {
     }
 
     /// Heals the partition, slowdown and clog with ID `number`.
-    #[doc(alias = "mend")]
     pub fn heal_fault(&mut self, number: u64) {
         self.partitions.remove(&number);
         self.slow.remove(&number);
         self.clogs.remove(&number);
         self.recount();
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "TBD", note = "renamed to `heal_fault`")]
-    pub fn mend(&mut self, number: u64) {
-        self.heal_fault(number);
     }
 
     /// Heals all partitions, slowdowns and clogs. Messages in flight keep their arrival times.

@@ -71,7 +71,7 @@ pub trait Node {
     /// Returns a hash of the node's state, which is sampled into the trace hash.
     ///
     /// The default is [`NO_FINGERPRINT`]: runs are then compared only by events and messages, and
-    /// [`Explorer`](crate::Explorer) rejects the node.
+    /// [`Explorer`](crate::explore::Explorer) rejects the node.
     fn fingerprint(&self) -> u64 {
         NO_FINGERPRINT
     }
@@ -86,7 +86,7 @@ pub trait Node {
     }
 
     /// Returns whether the node is a priority fault target, such as a leader. Used by
-    /// [`Victim::Prominent`](crate::Victim::Prominent) and [`Coup`](crate::Coup). Default: `false`.
+    /// [`Victim::Prominent`](crate::faults::Victim::Prominent) and [`Coup`](crate::faults::Coup). Default: `false`.
     #[doc(alias = "is_leader")]
     fn prominent(&self) -> bool {
         false

@@ -39,7 +39,7 @@ pub struct Promise {
     /// Crashes followed by restarts.
     pub crashes: bool,
     /// The maximum number of nodes down at once. `None` sets no limit and allows whole-cluster power
-    /// failures. Nodes that crash themselves should consult [`Allowance`](crate::Allowance).
+    /// failures. Nodes that crash themselves should consult [`Allowance`](crate::world::Allowance).
     pub down_max: Option<usize>,
     /// Process pauses.
     pub pauses: bool,

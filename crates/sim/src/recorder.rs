@@ -1,7 +1,8 @@
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::check::{self, Budget, Call, History, Model, Operation, Reply, Value, Verdict};
+use crate::check::history::{Operation, OperationId, Reply};
+use crate::check::{self, Budget, Call, History, Model, Value, Verdict};
 use crate::trace::{self, Blame, Trace};
 use crate::violation::Violation;
 
@@ -30,7 +31,7 @@ pub struct Recorder<I = Call, O = Value>(Arc<Mutex<Inner<I, O>>>);
 /// A handle to a recorded operation in flight. Dropping it leaves the outcome unknown.
 #[derive(Debug)]
 #[must_use = "dropping a ticket leaves the request's outcome unknown"]
-pub struct Ticket(Option<check::OperationId>);
+pub struct Ticket(Option<OperationId>);
 
 #[derive(Debug)]
 struct Inner<I, O> {

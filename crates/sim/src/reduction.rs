@@ -13,14 +13,14 @@ use quorate_core::Rng;
 /// let text = "salt=3 loss_ppm=0 nodes=0 without-faults=cut.5,crash.0-2 without-tasks=0-17,20";
 /// let reduction: Reduction = text.parse()?;
 /// assert_eq!(reduction.to_string(), text);
-/// # Ok::<(), quorate_sim::ReductionError>(())
+/// # Ok::<(), quorate_sim::seeds::ReductionError>(())
 /// ```
 #[doc(alias("shrinking", "delta debugging"))]
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Reduction {
     /// Varies the run's randomness without changing its options. 0 leaves it unchanged.
     pub salt: u64,
-    /// Pinned options, by name. Each value is a [`Draw::choice`](crate::Draw::choice).
+    /// Pinned options, by name. Each value is a [`Draw::choice`](crate::seeds::Draw::choice).
     pub options: BTreeMap<String, u64>,
     /// The faults to skip.
     pub without_faults: BTreeSet<Strike>,

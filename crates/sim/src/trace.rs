@@ -129,7 +129,7 @@ impl Trace {
     }
 
     /// Records that the scenario made its own liveness check, which excludes the run from
-    /// [`Summary::undemanding`](crate::Summary::undemanding).
+    /// [`Summary::undemanding`](crate::seeds::Summary::undemanding).
     pub fn note_demanded(&self) {
         self.0.borrow_mut().demanded = true;
     }

@@ -4,7 +4,7 @@ use crate::node::{Action, Event, Node};
 
 /// Maps a sans-IO [`Core`]'s inputs and outputs to simulator events and actions.
 ///
-/// Wrap the core in [`Wired`] to run it in a [`World`](crate::World) or an [`Explorer`](crate::Explorer).
+/// Wrap the core in [`Wired`] to run it in a [`World`](crate::World) or an [`Explorer`](crate::explore::Explorer).
 ///
 /// ```
 /// use std::collections::VecDeque;
@@ -46,7 +46,8 @@ use crate::node::{Action, Event, Node};
 ///         }
 ///     }
 /// }
-/// # use quorate_sim::{Swarm, Trace, World};
+/// # use quorate_sim::{Swarm, World};
+/// # use quorate_sim::traces::Trace;
 /// let mut world = World::new(&mut Swarm::from_seed(1), &Trace::new(0), |_start| {
 ///     Ok(Wired(Counter { sum: 0, out: VecDeque::new() }))
 /// });

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use quorate_core::{Rng, Time};
-use quorate_sim::check::{Budget, Call, Register, Reply, Value};
-use quorate_sim::{
-    Action, Answers, Asked, Clients, Event, Faults, Node, RequestId, Rhythm, Run, Seeds, Victim, Violation,
-    World,
-};
+use quorate_sim::check::history::Reply;
+use quorate_sim::check::{Budget, Call, Register, Value};
+use quorate_sim::clients::{Answers, Asked, Clients, RequestId};
+use quorate_sim::faults::{Rhythm, Victim};
+use quorate_sim::{Action, Event, Faults, Node, Run, Seeds, Violation, World};
 
 /// How the test server behaves.
 #[derive(Clone, Copy, PartialEq)]

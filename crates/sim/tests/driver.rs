@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_sim::driver::{self, Boot, Plan, Program};
-use quorate_sim::{Clocks, Disks, Faults, Link, Partition, PartitionKind, Run, Seeds, Violation};
+use quorate_sim::faults::{Clocks, Disks};
+use quorate_sim::links::{Link, Partition, PartitionKind};
+use quorate_sim::{Faults, Run, Seeds, Violation};
 
 /// Counts its starts and sends nothing.
 struct Quiet;
@@ -33,7 +35,7 @@ impl Program for Quiet {
 
 fn fails(
     scenario: impl AsyncFn(driver::Cluster<Quiet>) -> Result<(), Violation> + Sync,
-) -> quorate_sim::Failure {
+) -> quorate_sim::seeds::Failure {
     let plan = Plan { limit: Duration::from_secs(60), ..Plan::default() };
     let run = |run: &mut Run| driver::simulate(run, &plan, Quiet, &scenario);
     let failure = *Seeds::exactly(4..5, "cargo test").with_shrink_runs(0).run(run).unwrap_err();
@@ -103,7 +105,7 @@ fn a_liveness_check_has_a_deadline() {
     let failure = fails(async |cluster| {
         let cuts = Partition { kind: PartitionKind::Isolate, cuts: Default::default() };
         let number = cluster.cut(cuts);
-        cluster.mend(number);
+        cluster.heal_fault(number);
         cluster.demand("the end of time", Duration::from_secs(1), std::future::pending()).await
     });
     assert_eq!(failure.violation.invariant, "the end of time", "{failure}");

@@ -5,7 +5,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
-use quorate_sim::{Action, CounterExample, Event, Explorer, NO_FINGERPRINT, Node, Violation};
+use quorate_sim::explore::{CounterExample, Explorer};
+use quorate_sim::node::NO_FINGERPRINT;
+use quorate_sim::{Action, Event, Node, Violation};
 
 /// Executes its orders and counts the inputs that it receives.
 #[derive(Clone, Default)]

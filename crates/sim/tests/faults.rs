@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
-use quorate_sim::{
-    ClockPromise, Clocks, DiskPromise, Faults, Link, Partition, PartitionKind, Promise, Rhythm, Swarm,
-    Victim, World,
-};
+use quorate_sim::faults::{ClockPromise, Clocks, DiskPromise, Rhythm, Victim};
+use quorate_sim::links::{Link, Partition, PartitionKind};
+use quorate_sim::{Faults, Promise, Swarm, World};
 
 use crate::support::{Order, Scribe, id, ms, order, run_for, texts, world};
 
@@ -93,9 +92,10 @@ fn a_damaged_copy_may_be_followed_by_a_clean_one() {
 fn seeded(seed: u64, nodes: u64) -> (World<Scribe>, crate::support::Heard) {
     let heard = crate::support::Heard::default();
     let shared = heard.clone();
-    let mut world = World::new(&mut Swarm::from_seed(seed), &quorate_sim::Trace::new(0), move |start| {
-        Ok(Scribe::new(start, shared.clone()))
-    });
+    let mut world =
+        World::new(&mut Swarm::from_seed(seed), &quorate_sim::traces::Trace::new(0), move |start| {
+            Ok(Scribe::new(start, shared.clone()))
+        });
     (1..=nodes).for_each(|node| world.add(node).expect("a node starts"));
     (world, heard)
 }
@@ -455,11 +455,11 @@ fn manual_and_scheduled_link_faults_have_distinct_ids() {
     let links = || Partition { kind: PartitionKind::OneWay, cuts: cuts.clone() };
     world.network().cut(0, links());
     let slow = world.slow(links(), 10);
-    world.mend(slow);
+    world.heal_fault(slow);
     order(&mut world, 1, Order::Send(2, "cut"));
     run_for(&mut world, 10);
     assert!(heard.borrow().is_empty(), "what was mended is another fault");
-    world.network().mend(0);
+    world.network().heal_fault(0);
     let until = world.now() + ms(20);
     world.clog(links(), until);
     order(&mut world, 1, Order::Send(2, "clogged"));

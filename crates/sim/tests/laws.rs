@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
-use quorate_sim::{
-    Action, Coup, Event, Faults, Node, Partition, PartitionKind, Promise, Run, Seeds, Swarm, Trace, Victim,
-    Violation, World,
-};
+use quorate_sim::faults::{Coup, Victim};
+use quorate_sim::links::{Partition, PartitionKind};
+use quorate_sim::traces::Trace;
+use quorate_sim::{Action, Event, Faults, Node, Promise, Run, Seeds, Swarm, Violation, World};
 
 use crate::support::{Heard, Order, Scribe, order, run_for, texts, world};
 
@@ -194,7 +194,7 @@ fn a_scenario_that_does_not_replay_is_reported() {
 #[test]
 fn a_power_failure_crashes_all_nodes() {
     let (mut world, _) = world(3);
-    let rhythm = quorate_sim::Rhythm {
+    let rhythm = quorate_sim::faults::Rhythm {
         every: Duration::from_millis(10),
         lasting: Duration::from_secs(1)..Duration::from_secs(2),
     };

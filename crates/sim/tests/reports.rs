@@ -4,11 +4,14 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Rng, Time};
-use quorate_sim::check::{AppendList, Budget, Call, Register, Value};
-use quorate_sim::{
-    Action, ClockPromise, Event, Faults, Node, Partition, PartitionKind, Promise, Recorder, Run, Seeds,
-    Swarm, Trace, Violation, WallClock, World,
-};
+use quorate_sim::check::models::AppendList;
+use quorate_sim::check::{Budget, Call, Register, Value};
+use quorate_sim::clients::Recorder;
+use quorate_sim::faults::ClockPromise;
+use quorate_sim::links::{Partition, PartitionKind};
+use quorate_sim::node::WallClock;
+use quorate_sim::traces::Trace;
+use quorate_sim::{Action, Event, Faults, Node, Promise, Run, Seeds, Swarm, Violation, World};
 
 /// Passes numbers around and adds them up. A sum above a bound violates the invariant.
 #[derive(Debug)]
@@ -126,7 +129,7 @@ fn the_swarm_stays_within_the_fault_model() {
         let faults = Faults::draw_within(&mut Swarm::from_seed(seed), &Promise::nothing());
         let latency = faults.link.latency.clone();
         let expected =
-            Faults { link: quorate_sim::Link { latency, ..Faults::none().link }, ..Faults::none() };
+            Faults { link: quorate_sim::links::Link { latency, ..Faults::none().link }, ..Faults::none() };
         assert_eq!(faults, expected, "seed {seed}");
         let promise = Promise {
             down_max: Some(1),

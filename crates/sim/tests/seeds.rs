@@ -4,11 +4,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
-use quorate_sim::check::{Budget, Call, Counter, Register, Value};
-use quorate_sim::{
-    Action, DiskPromise, Disks, Event, Failure, Faults, Node, Promise, Recorder, Reduction, Rhythm, Run,
-    Seeds, Swarm, Trace, Violation, World,
-};
+use quorate_sim::check::models::Counter;
+use quorate_sim::check::{Budget, Call, Register, Value};
+use quorate_sim::clients::Recorder;
+use quorate_sim::faults::{DiskPromise, Disks, Rhythm};
+use quorate_sim::seeds::{Failure, Reduction};
+use quorate_sim::traces::Trace;
+use quorate_sim::{Action, Event, Faults, Node, Promise, Run, Seeds, Swarm, Violation, World};
 
 /// A nondeterministic node: it forwards its input together with state from outside the run.
 struct Leaky {

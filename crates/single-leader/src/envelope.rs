@@ -1,6 +1,6 @@
 //! The typed messages that the protocol logic sends and receives.
 //!
-//! The public [`Message`](super::Message) is frozen at wire format 1, so [`compat`] converts at the node's
+//! The public [`Message`](crate::protocol::Message) is frozen at wire format 1, so [`compat`] converts at the node's
 //! edge. To extend the protocol, add a version to [`Hello`], and send new payloads only to peers that have
 //! announced it.
 
@@ -14,7 +14,7 @@ use super::log::Base;
 use super::message::Wanted;
 use super::metadata::Settings;
 
-/// A payload with its sender's identity. The fields are those of [`Message`](super::Message).
+/// A payload with its sender's identity. The fields are those of [`Message`](crate::protocol::Message).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Envelope {
     pub(crate) history: StoreId,
@@ -24,7 +24,7 @@ pub(crate) struct Envelope {
     pub(crate) payload: Payload,
 }
 
-/// [`Body`](super::Body) documents the fields that wire format 1 has too.
+/// [`Body`](crate::protocol::Body) documents the fields that wire format 1 has too.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Payload {
     /// Announces the epoch's leader or candidate.

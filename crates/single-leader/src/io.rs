@@ -16,7 +16,7 @@ use super::format::read_segment;
 use super::message::Message;
 use super::metadata::Metadata;
 
-/// An input to the sans-IO [`Node`](super::Node).
+/// An input to the sans-IO [`Node`](crate::protocol::Node).
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A message arrived.
@@ -41,7 +41,7 @@ pub enum Input {
     },
 }
 
-/// An action that a [`Node`](super::Node) requests from its driver. Execute outputs in order.
+/// An action that a [`Node`](crate::protocol::Node) requests from its driver. Execute outputs in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Send a message. It may be lost.

@@ -54,9 +54,3 @@ pub use quorate_storage as storage;
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use replica::{Replica, SINGLE_LEADER_PROTOCOL};
 pub use status::{Lag, Status};
-
-// Paths of earlier releases.
-#[doc(hidden)]
-pub use protocol::{
-    Base, Body, Input, Message, Node, Output, RECORDS, Recovered, Reply, Request, RequestId, Run, Wanted,
-};

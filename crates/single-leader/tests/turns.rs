@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{BootId, Core, NodeId, StoreId, Time};
-use quorate_single_leader::{
-    Acknowledge, Base, Body, Change, Config, Epoch, Error, Event, Input, Mark, Message, Node, Output,
-    Promotion, RECORDS, Recovered, Reply, Request, RequestId, Run,
+use quorate_single_leader::protocol::{
+    Base, Body, Input, Message, Node, Output, RECORDS, Recovered, Reply, Request, RequestId, Run,
 };
+use quorate_single_leader::{Acknowledge, Change, Config, Epoch, Error, Event, Mark, Promotion};
 use quorate_storage::io::Finished;
 use quorate_storage::{Key, KeyspaceId, MemoryStorage, StateName, Storage, Write};
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -7,27 +7,24 @@ pub mod config;
 pub mod driver;
 pub mod keys;
 pub mod keyspace_names;
-#[cfg(feature = "leaders")]
 pub mod outbox;
 pub mod owner;
 pub mod restored;
 pub mod retired;
-#[cfg(feature = "leaders")]
 mod serde_config;
 #[cfg(feature = "driver")]
 pub mod shared;
 pub mod wire;
 
-#[cfg(feature = "leaders")]
 pub use quorate_core::serde_config as core_serde_config;
 
-#[cfg(feature = "backup")]
+#[cfg(feature = "driver")]
 pub use crate::backup::source::{HintSource, Source};
-#[cfg(feature = "backup")]
+#[cfg(feature = "driver")]
 pub use crate::backup::whole::{WholeEncoder, WholeFile};
 
 /// Creates private files with durable names.
-#[cfg(feature = "backup")]
+#[cfg(feature = "driver")]
 pub mod file {
     pub use crate::storage::file::{private, sync_name};
 }

@@ -2,7 +2,6 @@
 
 use quorate_core::BootId;
 
-#[cfg(feature = "leaders")]
 pub use crate::work::{Finished, ReadId, Work};
 
 /// The priority of a message, which selects its transport lane.

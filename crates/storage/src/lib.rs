@@ -6,7 +6,7 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-#[cfg(feature = "backup")]
+#[cfg(feature = "driver")]
 pub mod backup;
 #[cfg(feature = "testing")]
 pub mod conformance;
@@ -19,7 +19,6 @@ mod merge;
 #[cfg(feature = "reconcile")]
 pub mod reconcile;
 mod storage;
-#[cfg(feature = "leaders")]
 mod work;
 
 pub use key::{Key, KeyspaceId};

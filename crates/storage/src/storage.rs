@@ -1,5 +1,5 @@
-#[cfg(any(feature = "backup", feature = "redb"))]
-#[cfg_attr(not(feature = "backup"), expect(unreachable_pub, reason = "only `backup` exports it"))]
+#[cfg(any(feature = "driver", feature = "redb"))]
+#[cfg_attr(not(feature = "driver"), expect(unreachable_pub, reason = "only `backup` exports it"))]
 pub(crate) mod file;
 mod memory;
 #[cfg(feature = "redb")]

@@ -5,7 +5,7 @@ use std::error::Error as StdError;
 use quorate_core::Outcome;
 use thiserror::Error;
 
-use crate::Refusal;
+use crate::error::Refusal;
 
 type Cause = Box<dyn StdError + Send + Sync>;
 

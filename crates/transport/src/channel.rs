@@ -129,9 +129,9 @@ pub use self::config::{Config, StartError};
 use self::medium::{Mailbox, Route};
 pub use self::medium::{Publisher, Receiver, Sender};
 use self::node::Node;
+use crate::error::{AddressError, Reason, RegisterError};
 use crate::{
-    AddressError, CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, Reason, RegisterError,
-    Registration, SendError, Transport,
+    CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, Registration, SendError, Transport,
 };
 
 /// A [`Transport`] over a message channel. See the [module](self) for an example.

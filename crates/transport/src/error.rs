@@ -8,8 +8,8 @@ use thiserror::Error;
 use crate::{Message, ProtocolId};
 
 pub use crate::address::AddressError;
-#[cfg(feature = "bincode")]
-#[cfg_attr(docsrs, doc(cfg(feature = "bincode")))]
+#[cfg(feature = "self-describing")]
+#[cfg_attr(docsrs, doc(cfg(feature = "self-describing")))]
 pub use crate::rpc::RpcError;
 pub use quorate_core::HasOutcome;
 
@@ -397,7 +397,7 @@ impl fmt::Display for StatusCode {
 }
 
 quorate_core::impl_has_outcome!(AddressError, CallError, RegisterError, SendError, Status);
-#[cfg(feature = "bincode")]
+#[cfg(feature = "self-describing")]
 quorate_core::impl_has_outcome!(RpcError);
 #[cfg(feature = "channel")]
 quorate_core::impl_has_outcome!(crate::channel::StartError);

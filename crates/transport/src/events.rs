@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use quorate_core::NodeId;
 use tokio::sync::broadcast;
 
-use crate::{NodeIdentity, Reason, Refusal};
+use crate::NodeIdentity;
+use crate::error::{Reason, Refusal};
 
 /// A change in a peer's connectivity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

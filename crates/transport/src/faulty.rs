@@ -18,10 +18,8 @@ use quorate_core::NodeId;
 pub use self::faults::{Cut, FaultCounts, Faults, FaultyConfig, LinkQueue};
 use self::inbound::Inbound;
 use self::pump::Shared;
-use crate::{
-    AddressError, CallError, Handler, Message, NodeIdentity, ProtocolId, RegisterError, Registration,
-    SendError, Transport,
-};
+use crate::error::{AddressError, RegisterError};
+use crate::{CallError, Handler, Message, NodeIdentity, ProtocolId, Registration, SendError, Transport};
 
 /// Fault injection for any [`Transport`]: loss, duplication, delay, reordering, corruption, partitions and
 /// bandwidth limits.

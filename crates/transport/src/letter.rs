@@ -8,7 +8,9 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use crate::{Body, CallError, Incoming, Message, NodeIdentity, Reason, Registry, Status};
+use crate::error::Reason;
+use crate::registry::Registry;
+use crate::{Body, CallError, Incoming, Message, NodeIdentity, Status};
 
 /// An in-process message envelope, for transport implementers.
 ///
@@ -30,7 +32,8 @@ use crate::{Body, CallError, Incoming, Message, NodeIdentity, Reason, Registry, 
 /// #         Ok(call.body.into())
 /// #     }
 /// # }
-/// # use quorate_transport::{BootId, ClusterId, NodeId};
+/// # use quorate_transport::backend::BootId;
+/// # use quorate_transport::{ClusterId, NodeId};
 /// # let from = NodeIdentity::new(ClusterId::new(1), NodeId::new(1), BootId::new(1));
 /// # let registry = Registry::new(64);
 /// # let _registration = registry.register(ProtocolId::USER, std::sync::Arc::new(Echo))?;

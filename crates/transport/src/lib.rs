@@ -1,6 +1,6 @@
 // The first definition of a label wins, so an item whose feature is off links to the table of features.
 #![cfg_attr(not(feature = "bincode"), doc = "[`Bincode`]: #features")]
-#![cfg_attr(not(feature = "bincode"), doc = "[`Rpc`]: #features")]
+#![cfg_attr(not(feature = "self-describing"), doc = "[`Rpc`]: #features")]
 #![cfg_attr(not(feature = "channel"), doc = "[`channel::Config`]: #features")]
 #![cfg_attr(not(feature = "channel"), doc = "[`ChannelTransport`]: #features")]
 #![cfg_attr(not(feature = "codec"), doc = "[`Codec`]: #features")]
@@ -46,7 +46,7 @@
 //! [`quorate-net`]: #repository
 //! [`quorate-resilience`]: #repository
 //!
-#![cfg_attr(any(not(doctest), all(feature = "bincode", feature = "memory")), doc = include_str!("../README.md"))]
+#![cfg_attr(any(not(doctest), all(feature = "memory", feature = "self-describing")), doc = include_str!("../README.md"))]
 #![doc = "\n<style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>"]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -81,8 +81,8 @@ mod message;
 #[cfg_attr(docsrs, doc(cfg(feature = "metrics")))]
 mod metered;
 mod registry;
-#[cfg(feature = "bincode")]
-#[cfg_attr(docsrs, doc(cfg(feature = "bincode")))]
+#[cfg(feature = "self-describing")]
+#[cfg_attr(docsrs, doc(cfg(feature = "self-describing")))]
 mod rpc;
 mod scratch;
 #[cfg(feature = "tracing")]
@@ -130,43 +130,9 @@ pub use memory::MemoryNetwork;
 pub use message::{Lane, Message, NodeIdentity, ProtocolId};
 pub use quorate_core::{ClusterId, NodeId, Outcome};
 pub use registry::Registration;
-#[cfg(feature = "bincode")]
-#[cfg_attr(docsrs, doc(cfg(feature = "bincode")))]
+#[cfg(feature = "self-describing")]
+#[cfg_attr(docsrs, doc(cfg(feature = "self-describing")))]
 pub use rpc::Rpc;
 #[doc(hidden)]
 pub use scratch::Scratch;
 pub use transport::Transport;
-
-// Paths of earlier releases.
-#[cfg(feature = "letter")]
-#[doc(hidden)]
-pub use backend::{Answered, Letter, Reply};
-#[cfg(feature = "postcard")]
-#[doc(hidden)]
-pub use codec::Postcard;
-#[cfg(feature = "self-describing")]
-#[doc(hidden)]
-pub use codec::SelfDescribing;
-#[cfg(feature = "codec")]
-#[doc(hidden)]
-pub use codec::{Codec, CodecError};
-#[cfg(feature = "faulty")]
-#[doc(hidden)]
-pub use faulty::{Cut, FaultCounts, Faults, Faulty, FaultyConfig, LinkQueue};
-#[cfg(feature = "memory")]
-#[doc(hidden)]
-pub use memory::{MemoryConfig, MemoryTransport};
-#[cfg(feature = "metrics")]
-#[doc(hidden)]
-pub use telemetry::Metered;
-#[cfg(feature = "tracing")]
-#[doc(hidden)]
-pub use telemetry::Traced;
-#[doc(hidden)]
-pub use {
-    backend::{BODY_MAX_LEAST, BootId, PeerEventSender, Registry},
-    error::{AddressError, Mistrust, Reason, Refusal, RegisterError},
-};
-#[cfg(feature = "bincode")]
-#[doc(hidden)]
-pub use {codec::Bincode, error::RpcError};

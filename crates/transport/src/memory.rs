@@ -11,9 +11,10 @@ use quorate_core::NodeId;
 
 use self::network::{Member, Shared};
 pub use self::network::{MemoryConfig, MemoryNetwork};
+use crate::error::{AddressError, Reason, RegisterError};
+use crate::letter::Letter;
 use crate::{
-    AddressError, CallError, Handler, Letter, Message, NodeIdentity, PeerEvents, ProtocolId, Reason,
-    RegisterError, Registration, SendError, Transport,
+    CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, Registration, SendError, Transport,
 };
 
 /// One node's [`Transport`] on a [`MemoryNetwork`]. Dropping it simulates a crash.

@@ -11,9 +11,10 @@ use quorate_core::NodeId;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+use crate::error::RegisterError;
 use crate::{
     Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, PeerEvent, PeerEvents, ProtocolId,
-    RegisterError, Registration, SendError, Status, Transport,
+    Registration, SendError, Status, Transport,
 };
 
 /// Records metrics for any [`Transport`] through the `metrics` crate.

@@ -8,7 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::task::Poll;
 
-use crate::{Access, Body, Handler, Incoming, NodeIdentity, ProtocolId, RegisterError, Status, StatusCode};
+use crate::error::RegisterError;
+use crate::{Access, Body, Handler, Incoming, NodeIdentity, ProtocolId, Status, StatusCode};
 
 /// A guard that unregisters a handler when dropped.
 ///
@@ -55,7 +56,8 @@ impl fmt::Debug for Registration {
 /// use quorate_transport::backend::Registry;
 /// use quorate_transport::{Body, Handler, Incoming, Message};
 /// use quorate_transport::{NodeIdentity, ProtocolId, Status};
-/// # use quorate_transport::{BootId, ClusterId, NodeId};
+/// # use quorate_transport::backend::BootId;
+/// # use quorate_transport::{ClusterId, NodeId};
 /// # let from = NodeIdentity::new(ClusterId::new(1), NodeId::new(1), BootId::new(1));
 ///
 /// struct Echo;

@@ -14,17 +14,19 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use self::encoding::Encoding;
+use crate::codec::CodecError;
+use crate::error::RegisterError;
 use crate::{
-    Body, CallError, CodecError, Handler, Incoming, Lane, Message, NodeIdentity, ProtocolId, RegisterError,
-    Registration, Status, StatusCode, Transport,
+    Body, CallError, Handler, Incoming, Lane, Message, NodeIdentity, ProtocolId, Registration, Status,
+    StatusCode, Transport,
 };
 
 /// A typed request/response protocol: serde values in place of bytes, and an async closure as the server.
 ///
 /// ```
-/// # #[cfg(not(all(feature = "memory", feature = "self-describing")))]
+/// # #[cfg(not(feature = "memory"))]
 /// # fn main() {}
-/// # #[cfg(all(feature = "memory", feature = "self-describing"))]
+/// # #[cfg(feature = "memory")]
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use quorate_transport::{ClusterId, MemoryNetwork, NodeId, ProtocolId, Rpc};
@@ -42,8 +44,8 @@ use crate::{
 /// For several operations, make the request an enum. For typed application errors, make the response a
 /// `Result`.
 ///
-/// Declare it with `Rpc::named`, of the feature `self-describing`, so that the types can change between
-/// releases. A value can have 128 levels of nesting, and up to 16 MiB and the transport's
+/// The names of fields and variants are sent, so that the types can [change between releases](Self::named).
+/// A value can have 128 levels of nesting, and up to 16 MiB and the transport's
 /// [`body_max`](Transport::body_max).
 #[doc(alias = "typed", alias = "service")]
 pub struct Rpc<Request, Response> {
@@ -68,35 +70,27 @@ impl<Request, Response> Rpc<Request, Response> {
     /// ```
     ///
     /// The two sides may run different releases, whose types differ as
-    /// [`SelfDescribing`](crate::SelfDescribing) allows:
+    /// [`SelfDescribing`](crate::codec::SelfDescribing) allows:
     ///
     /// - A server rejects a request with a variant that its type lacks. The call is then not done.
     /// - Each side ignores the fields that its type lacks. If a server must not ignore a field, such as
     ///   `dry_run`, add a variant instead.
     /// - A response that the caller cannot read is [`RpcError::Response`].
-    #[cfg(feature = "self-describing")]
-    #[doc(alias("self-describing", "schema evolution"))]
+    #[doc(alias("new", "self-describing", "schema evolution"))]
     pub const fn named(protocol: ProtocolId) -> Self {
-        Self { encoding: Encoding::SelfDescribing, ..Self::new(protocol) }
-    }
-
-    /// Like `named`, but encodes with [`Bincode`](crate::Bincode), which sends positions instead of names.
-    ///
-    /// Superseded by `named`. Both sides need the same types, or a server may take one variant for another.
-    /// Only appending a variant is safe. Types that need a self-describing format, such as
-    /// `serde_json::Value`, do not decode.
-    ///
-    /// The two forms cannot call each other. To switch, give the named form another protocol ID. Serve both
-    /// forms in one release, and call the named form in the next.
-    #[deprecated(since = "TBD", note = "use `Rpc::named`, so that the types can change")]
-    pub const fn new(protocol: ProtocolId) -> Self {
         Self {
             protocol,
             lane: Lane::Normal,
             timeout: Duration::from_secs(10),
-            encoding: Encoding::Bincode,
+            encoding: Encoding::SelfDescribing,
             types: PhantomData,
         }
+    }
+
+    /// For `quorate`: a protocol whose types never change, in bincode.
+    #[doc(hidden)]
+    pub const fn frozen(protocol: ProtocolId) -> Self {
+        Self { encoding: Encoding::Bincode, ..Self::named(protocol) }
     }
 
     /// Sends a request and waits for the response.
@@ -105,9 +99,6 @@ impl<Request, Response> Rpc<Request, Response> {
     /// use quorate_transport::error::RpcError;
     /// use quorate_transport::{NodeId, ProtocolId, Rpc, Transport};
     ///
-    /// # #[cfg(not(feature = "self-describing"))]
-    /// # const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
-    /// # #[cfg(feature = "self-describing")]
     /// const GREET: Rpc<String, String> = Rpc::named(ProtocolId::USER);
     ///
     /// async fn greet(transport: &dyn Transport) -> Result<String, RpcError> {
@@ -148,9 +139,6 @@ impl<Request, Response> Rpc<Request, Response> {
     /// use quorate_transport::error::RegisterError;
     /// use quorate_transport::{ProtocolId, Registration, Rpc, Transport};
     ///
-    /// # #[cfg(not(feature = "self-describing"))]
-    /// # const GREET: Rpc<String, String> = Rpc::new(ProtocolId::USER);
-    /// # #[cfg(feature = "self-describing")]
     /// const GREET: Rpc<String, String> = Rpc::named(ProtocolId::USER);
     ///
     /// /// Keep the registration: dropping it removes the handler.

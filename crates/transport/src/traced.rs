@@ -8,9 +8,10 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 use tracing::{Instrument, Span, debug, debug_span, field, trace};
 
+use crate::error::RegisterError;
 use crate::{
-    Body, CallError, Handler, Incoming, Message, NodeIdentity, ProtocolId, RegisterError, Registration,
-    SendError, Status, Transport,
+    Body, CallError, Handler, Incoming, Message, NodeIdentity, ProtocolId, Registration, SendError, Status,
+    Transport,
 };
 
 /// Adds `tracing` spans and events to any [`Transport`].

@@ -8,10 +8,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId};
 
-use crate::{
-    AddressError, CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, RegisterError,
-    Registration, SendError,
-};
+use crate::error::{AddressError, RegisterError};
+use crate::{CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, Registration, SendError};
 
 /// One-way messaging and request/response (RPC) between the nodes of a cluster.
 ///
@@ -115,7 +113,7 @@ use crate::{
 ///     [`remove_peer_address`](Self::remove_peer_address).
 /// 22. [`dial`](Self::dial) of a peer's advertised address returns the peer's ID and makes the peer
 ///     reachable. A dial ends even if no node answers. A dial of the node's own address returns the local ID,
-///     [`Refusal::Itself`](crate::Refusal::Itself), [`AddressError::Unreachable`] or
+///     [`Refusal::Itself`](crate::error::Refusal::Itself), [`AddressError::Unreachable`] or
 ///     [`AddressError::Invalid`].
 ///
 /// ## Throughput
@@ -340,7 +338,7 @@ pub trait Transport: Send + Sync + 'static {
     /// Implement it as `async fn dial(&self, address: &str) -> Result<NodeId, AddressError>`.
     ///
     /// All nodes share one seed, so each also dials itself. Return
-    /// [`Refusal::Itself`](crate::Refusal::Itself) then. If the network only refuses such a dial, the seed
+    /// [`Refusal::Itself`](crate::error::Refusal::Itself) then. If the network only refuses such a dial, the seed
     /// must resolve to the node's exact [`advertised_address`](Self::advertised_address).
     ///
     /// ```

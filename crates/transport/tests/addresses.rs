@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use quorate_transport::{
-    AddressError, ClusterId, MemoryConfig, MemoryNetwork, Message, NodeId, ProtocolId, Refusal, SendError,
-    Transport,
-};
+use quorate_transport::error::{AddressError, Refusal};
+use quorate_transport::memory::MemoryConfig;
+use quorate_transport::{ClusterId, MemoryNetwork, Message, NodeId, ProtocolId, SendError, Transport};
 
 const ONE: NodeId = NodeId::new(1);
 const TWO: NodeId = NodeId::new(2);
@@ -39,11 +38,14 @@ async fn addresses_decide_who_is_reachable(wrap: fn(Arc<dyn Transport>) -> Arc<d
 async fn addresses_work_through_every_wrapper() {
     addresses_decide_who_is_reachable(|plain| plain).await;
     #[cfg(feature = "faulty")]
-    addresses_decide_who_is_reachable(|inner| Arc::new(quorate_transport::Faulty::new(inner, 1))).await;
+    addresses_decide_who_is_reachable(|inner| Arc::new(quorate_transport::faulty::Faulty::new(inner, 1)))
+        .await;
     #[cfg(feature = "metrics")]
-    addresses_decide_who_is_reachable(|inner| Arc::new(quorate_transport::Metered::new(inner))).await;
+    addresses_decide_who_is_reachable(|inner| Arc::new(quorate_transport::telemetry::Metered::new(inner)))
+        .await;
     #[cfg(feature = "tracing")]
-    addresses_decide_who_is_reachable(|inner| Arc::new(quorate_transport::Traced::new(inner))).await;
+    addresses_decide_who_is_reachable(|inner| Arc::new(quorate_transport::telemetry::Traced::new(inner)))
+        .await;
 }
 
 #[tokio::test]

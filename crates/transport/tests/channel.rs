@@ -16,11 +16,13 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_core::Rng;
+use quorate_transport::backend::BootId;
 use quorate_transport::channel::{ChannelTransport, Config, Receiver, Sender};
 use quorate_transport::conformance::{self, CaseOutcome, Cluster, Members, Revision};
+use quorate_transport::error::{AddressError, Reason, Refusal};
 use quorate_transport::{
-    AddressError, Body, BootId, CallError, ClusterId, Handler, Incoming, Message, NodeId, NodeIdentity,
-    ProtocolId, Reason, Refusal, SendError, Status, StatusCode, Transport,
+    Body, CallError, ClusterId, Handler, Incoming, Message, NodeId, NodeIdentity, ProtocolId, SendError,
+    Status, StatusCode, Transport,
 };
 use tokio::sync::mpsc;
 use tokio::time::sleep;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use quorate_core::{ClusterId, NodeId};
 use quorate_transport::conformance::Revision;
-use quorate_transport::{MemoryConfig, MemoryNetwork, Transport, conformance};
+use quorate_transport::memory::MemoryConfig;
+use quorate_transport::{MemoryNetwork, Transport, conformance};
 
 async fn memory(count: usize) -> impl conformance::Cluster {
     configured(count, MemoryConfig::default())
@@ -17,7 +18,7 @@ fn configured(count: usize, mut config: MemoryConfig) -> impl conformance::Clust
     let start = move |index| Arc::new(network.join(node(index))) as Arc<dyn Transport>;
     conformance::Members::start(count, start)
         .with_calls_max(CALLS_MAX)
-        .with_partitions(move |a, b| cutter.cut(node(a), node(b)), move |a, b| mender.mend(node(a), node(b)))
+        .with_partitions(move |a, b| cutter.cut(node(a), node(b)), move |a, b| mender.heal(node(a), node(b)))
 }
 
 const CALLS_MAX: usize = 256;

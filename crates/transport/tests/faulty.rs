@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_core::{ClusterId, NodeId, Outcome};
+use quorate_transport::error::Reason;
+use quorate_transport::faulty::{Cut, Faults, Faulty, FaultyConfig, LinkQueue};
+use quorate_transport::memory::{MemoryConfig, MemoryTransport};
 use quorate_transport::{
-    Body, CallError, Cut, Faults, Faulty, FaultyConfig, Handler, Incoming, Lane, LinkQueue, MemoryConfig,
-    MemoryNetwork, MemoryTransport, Message, NodeIdentity, ProtocolId, Reason, SendError, Status, Transport,
-    conformance,
+    Body, CallError, Handler, Incoming, Lane, MemoryNetwork, Message, NodeIdentity, ProtocolId, SendError,
+    Status, Transport, conformance,
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;

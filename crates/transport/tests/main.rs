@@ -20,7 +20,7 @@ mod memory;
 mod observed;
 #[cfg(feature = "conformance")]
 mod report;
-#[cfg(all(feature = "bincode", feature = "memory"))]
+#[cfg(all(feature = "memory", feature = "self-describing"))]
 mod rpc;
 #[cfg(feature = "self-describing")]
 mod self_describing;

@@ -6,9 +6,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{BootId, ClusterId, NodeId, Outcome};
+use quorate_transport::backend::Registry;
+use quorate_transport::error::Reason;
+use quorate_transport::memory::{MemoryConfig, MemoryTransport};
 use quorate_transport::{
-    Body, CallError, Handler, Incoming, MemoryConfig, MemoryNetwork, MemoryTransport, Message, NodeIdentity,
-    PeerEvent, ProtocolId, Reason, Registry, SendError, Status, StatusCode, Transport,
+    Body, CallError, Handler, Incoming, MemoryNetwork, Message, NodeIdentity, PeerEvent, ProtocolId,
+    SendError, Status, StatusCode, Transport,
 };
 use tokio::sync::Notify;
 
@@ -54,7 +57,7 @@ async fn a_cut_refuses_messages_until_it_is_healed() {
     let message = Message::new(PROTOCOL, "x");
     assert_eq!(one.try_send(TWO, message.clone()), Err(SendError::Disconnected(message.clone())));
     assert_eq!(one.call(TWO, message.clone()).await, Err(CallError::NotSent(Reason::Disconnected)));
-    network.mend(ONE, TWO);
+    network.heal(ONE, TWO);
     assert_eq!(one.call(TWO, message).await.expect("it is mended"), "x");
 }
 

@@ -9,9 +9,12 @@ use metrics::{
     Counter, CounterFn, Gauge, GaugeFn, Histogram, HistogramFn, Key, KeyName, Metadata, SharedString, Unit,
 };
 use quorate_core::{ClusterId, NodeId};
+use quorate_transport::faulty::Faulty;
+use quorate_transport::memory::MemoryConfig;
+use quorate_transport::telemetry::{Metered, Traced};
 use quorate_transport::{
-    Body, Faulty, Handler, Incoming, Lane, MemoryConfig, MemoryNetwork, Message, Metered, NodeIdentity,
-    ProtocolId, Status, Traced, Transport, conformance,
+    Body, Handler, Incoming, Lane, MemoryNetwork, Message, NodeIdentity, ProtocolId, Status, Transport,
+    conformance,
 };
 
 use crate::support::decorated::DecoratedCluster;
@@ -140,7 +143,7 @@ fn peers_that_are_already_connected_count_as_up() {
             network.cut(ONE, TWO);
             for _ in 0..1000 {
                 network.cut(ONE, three);
-                network.mend(ONE, three);
+                network.heal(ONE, three);
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
             assert_eq!((sums.get("peer_up 2"), sums.get("peer_up 3")), (0.0, 1.0));

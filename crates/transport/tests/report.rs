@@ -7,11 +7,13 @@ use std::task::{Context, Poll};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_transport::backend::BODY_MAX_LEAST;
 use quorate_transport::conformance::{self, CaseOutcome, Cluster, Members, Revision, Workload};
+use quorate_transport::error::{AddressError, RegisterError};
+use quorate_transport::memory::{MemoryConfig, MemoryTransport};
 use quorate_transport::{
-    AddressError, BODY_MAX_LEAST, CallError, ClusterId, Handler, MemoryConfig, MemoryNetwork,
-    MemoryTransport, Message, NodeId, NodeIdentity, ProtocolId, RegisterError, Registration, SendError,
-    Transport,
+    CallError, ClusterId, Handler, MemoryNetwork, Message, NodeId, NodeIdentity, ProtocolId, Registration,
+    SendError, Transport,
 };
 
 /// Implements the four required methods, and `wrapped` only if `has_wrapped` is set.
@@ -115,7 +117,7 @@ async fn can_dial_follows_dial_through_wrappers() {
     let error = outer.dial("memory:1").await.unwrap_err();
     assert!(matches!(error, AddressError::Unsupported) && error.to_string().contains("`Transport::dial`"));
     #[cfg(feature = "faulty")]
-    assert!(!quorate_transport::Faulty::new(Arc::new(outer), 1).can_dial());
+    assert!(!quorate_transport::faulty::Faulty::new(Arc::new(outer), 1).can_dial());
 }
 
 /// Has a `dial` without `async fn`, which checks the address at once and returns a zero-sized future.

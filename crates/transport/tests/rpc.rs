@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use quorate_transport::error::RpcError;
 use quorate_transport::{
-    CallError, ClusterId, MemoryNetwork, NodeId, Outcome, ProtocolId, Rpc, RpcError, Status, StatusCode,
+    CallError, ClusterId, MemoryNetwork, NodeId, Outcome, ProtocolId, Rpc, Status, StatusCode,
 };
 
 const TWO: NodeId = NodeId::new(2);
-const DIVIDE: Rpc<(u32, u32), u32> = Rpc::new(ProtocolId::USER);
+const DIVIDE: Rpc<(u32, u32), u32> = Rpc::named(ProtocolId::USER);
 
 #[tokio::test(start_paused = true)]
 async fn typed_calls_report_each_failure_with_its_outcome() {
@@ -24,15 +25,14 @@ async fn typed_calls_report_each_failure_with_its_outcome() {
     let late = DIVIDE.within(Duration::from_secs(1)).call(&one, TWO, &(6, 3)).await;
     assert_eq!(late, Err(CallError::DeadlineExceeded { sent: true }.into()));
 
-    let wrong_request = Rpc::<u8, u32>::new(ProtocolId::USER).call(&one, TWO, &1).await;
+    let wrong_request = Rpc::<u8, u32>::named(ProtocolId::USER).call(&one, TWO, &1).await;
     assert_eq!(wrong_request.map_err(|error| error.outcome()), Err(Outcome::NotDone));
-    let wrong_response = Rpc::<(u32, u32), u64>::new(ProtocolId::USER).call(&one, TWO, &(6, 3)).await;
+    let wrong_response = Rpc::<(u32, u32), String>::named(ProtocolId::USER).call(&one, TWO, &(6, 3)).await;
     assert!(
         matches!(wrong_response, Err(error @ RpcError::Response(_)) if error.outcome() == Outcome::Unknown)
     );
 }
 
-#[cfg(feature = "self-describing")]
 mod named {
     use serde::{Deserialize, Serialize};
     use serde_json::{Value, json};
@@ -67,17 +67,17 @@ mod named {
         assert_eq!(error.outcome(), Outcome::NotDone);
         assert!(error.to_string().contains("`Preview`"), "{error}");
 
-        let positional = Rpc::<Old, String>::new(ProtocolId::USER).call(&one, TWO, &Old::Delete(7)).await;
+        let positional = Rpc::<Old, String>::frozen(ProtocolId::USER).call(&one, TWO, &Old::Delete(7)).await;
         assert_eq!(positional.unwrap_err().outcome(), Outcome::NotDone);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_positional_server_rejects_a_named_request() {
+    async fn a_bincode_server_rejects_a_named_request() {
         async fn check<T: Serialize + serde::de::DeserializeOwned + Send + 'static>(request: T) {
             let network = MemoryNetwork::new(ClusterId::new(1));
             let one = network.join(NodeId::new(1));
             let two = network.join(TWO);
-            let _registration = Rpc::<T, ()>::new(ProtocolId::USER).serve(&two, async |_, _| Ok(()));
+            let _registration = Rpc::<T, ()>::frozen(ProtocolId::USER).serve(&two, async |_, _| Ok(()));
             let error = Rpc::<T, ()>::named(ProtocolId::USER).call(&one, TWO, &request).await.unwrap_err();
             assert_eq!(error.outcome(), Outcome::NotDone);
             assert!(error.to_string().contains("invalid request"), "{error}");

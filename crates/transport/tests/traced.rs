@@ -5,8 +5,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 use quorate_core::{ClusterId, NodeId};
+use quorate_transport::telemetry::Traced;
 use quorate_transport::{
-    Body, Handler, Incoming, MemoryNetwork, Message, NodeIdentity, ProtocolId, Status, Traced, Transport,
+    Body, Handler, Incoming, MemoryNetwork, Message, NodeIdentity, ProtocolId, Status, Transport,
 };
 
 const ONE: NodeId = NodeId::new(1);

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// An in-process lock guard: one log's exclusive use of a disk, released on drop.
 ///
-/// Two logs on clones of one disk would overwrite each other, so [`Disk::claim`](crate::Disk::claim) grants
+/// Two logs on clones of one disk would overwrite each other, so [`Disk::claim`](crate::disk::Disk::claim) grants
 /// one claim at a time.
 #[derive(Debug, Default)]
 #[doc(alias = "lock")]

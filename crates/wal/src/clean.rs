@@ -1,9 +1,10 @@
+use crate::disk::Disk;
 use crate::error::COMPACTION_FAILED;
 use crate::format::{GROUP_HEADER, Kind, SEGMENT_HEADER, footprint};
 use crate::scan::{Window, records, verified};
 use crate::stage::SLOT;
 use crate::stream::{Bounds, Place};
-use crate::{Disk, Error, Log, StreamId};
+use crate::{Error, Log, StreamId};
 
 /// The progress of compacting the oldest segment.
 #[derive(Debug, Default)]

@@ -37,8 +37,8 @@ pub struct Config {
     /// Number of emptied segment files kept for reuse: 0 to 64. Default: 2.
     ///
     /// Each takes `segment_bytes` of disk and saves zero-filling a new file. A
-    /// [`Directory`](crate::Directory) zero-fills ahead of time on a background thread. On a disk that is not
-    /// [`concurrent`](crate::Disk::concurrent), the commit that switches segments waits for it. The reserve
+    /// [`Directory`](crate::disk::Directory) zero-fills ahead of time on a background thread. On a disk that is not
+    /// [`concurrent`](crate::disk::Disk::concurrent), the commit that switches segments waits for it. The reserve
     /// for a full disk is one more file, whatever this value is.
     pub spare_segments: usize,
 

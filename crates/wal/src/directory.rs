@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use self::inventory::Inventory;
-use crate::{Claim, Disk, File, Open};
+use crate::disk::{Claim, Disk, File, Open};
 
 mod inventory;
 #[cfg_attr(unix, path = "directory/unix.rs")]

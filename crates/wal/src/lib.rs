@@ -48,13 +48,3 @@ pub use scrub::Scrub;
 pub use sealed::Sealed;
 pub use simulated::SimulatedDisk;
 pub use stream::StreamId;
-
-// Paths of earlier releases.
-#[cfg(any(unix, windows))]
-#[doc(hidden)]
-pub use disk::Directory;
-#[doc(hidden)]
-pub use {
-    disk::{Claim, Disk, File, Open},
-    simulated::{Chances, CrashFates, SimulatedFile, Tear},
-};

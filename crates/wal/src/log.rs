@@ -9,12 +9,12 @@ use crate::claim::Ended;
 use crate::clean::Cleaner;
 #[cfg(any(unix, windows))]
 use crate::directory::Directory;
-use crate::disk::read_full;
+use crate::disk::{Claim, Disk, read_full};
 use crate::format::{GROUP_HEADER, Kind, Record};
 use crate::prepare::{Preparer, Spare};
 use crate::stage::Stage;
 use crate::stream::{Place, Stream};
-use crate::{Claim, Config, Disk, Error, Sealed, StreamId};
+use crate::{Config, Error, Sealed, StreamId};
 
 /// A write-ahead log that holds many streams of records.
 ///
@@ -338,7 +338,7 @@ impl<D: Disk> Log<D> {
     }
 }
 
-impl<F: crate::File> Segment<F> {
+impl<F: crate::disk::File> Segment<F> {
     pub(crate) fn name(&self) -> &str {
         self.file.as_ref().map_or("a planned segment", |(name, _)| name)
     }

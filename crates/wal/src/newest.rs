@@ -5,7 +5,8 @@
 
 use quorate_core::StoreId;
 
-use crate::{Disk, Log, Open};
+use crate::Log;
+use crate::disk::{Disk, Open};
 
 /// The newest segment that the file names record, or zero.
 pub(crate) fn newest_segment(names: &[String], store: StoreId) -> u32 {

@@ -5,10 +5,10 @@ use std::thread::{Builder, JoinHandle};
 
 use quorate_core::StoreId;
 
+use crate::disk::{Disk, File, Open};
 use crate::error::is_full;
 use crate::format::SegmentHeader;
 use crate::names::{TEMPORARY, segment_name};
-use crate::{Disk, File, Open};
 
 /// A zero-filled file with a durable name, ready to become a segment.
 #[derive(Debug)]

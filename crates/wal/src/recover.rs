@@ -5,7 +5,7 @@ use quorate_core::{Outcome, StoreId};
 
 use crate::claim::Ended;
 use crate::clean::Cleaner;
-use crate::disk::read_full;
+use crate::disk::{Claim, Disk, File, Open, read_full};
 use crate::error::is_full;
 use crate::format::{GROUP_HEADER, HeaderRead, SEGMENT_HEADER, SegmentHeader, salt};
 use crate::log::Segment;
@@ -17,7 +17,7 @@ use crate::scan::{End, NUMBER_END, Walker, Window, proof_of_damage, records};
 use crate::sealed::{seal, unseal};
 use crate::stage::{SLOT, Stage};
 use crate::stream::{Place, Replayed, Stream};
-use crate::{Claim, Config, Disk, Error, File, Log, Open, Sealed, StreamId};
+use crate::{Config, Error, Log, Sealed, StreamId};
 
 /// A segment file as it was found.
 pub(crate) struct Found<F> {

@@ -1,8 +1,9 @@
 use std::io;
 
+use crate::Error;
+use crate::disk::File;
 use crate::format::{GROUP_HEADER, SEGMENT_HEADER, SegmentHeader, footprint, salt};
 use crate::scan::{End, Window, verified};
-use crate::{Error, File};
 
 /// Makes the newest segment's recovered data durable. Earlier segments were durable when its header was
 /// written.

@@ -7,7 +7,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_core::StoreId;
 
-use crate::disk::read_full;
+use crate::disk::{Claim, Disk, File, Open, read_full};
 use crate::format::{
     GROUP_ALIGN, GROUP_HEADER, GroupHeader, HeaderRead, Kind, RECORD_HEADER, Record, SEGMENT_HEADER,
     SegmentHeader, footprint, salt, u32_at, u64_at,
@@ -17,7 +17,7 @@ use crate::newest::{last_group, newest_segment};
 use crate::scan::records;
 use crate::sealed::unseal;
 use crate::stream::Place;
-use crate::{Claim, Disk, Error, File, Open, StreamId};
+use crate::{Error, StreamId};
 
 /// A read-only view of the records that still verify in a log that does not open.
 ///

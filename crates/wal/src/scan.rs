@@ -1,8 +1,7 @@
 use std::collections::VecDeque;
 use std::io;
 
-use crate::File;
-use crate::disk::read_full;
+use crate::disk::{File, read_full};
 use crate::format::{GROUP_ALIGN, GROUP_HEADER, GROUP_MAGIC, GroupHeader, Record, footprint, u32_at};
 
 /// A part of a file in memory, which moves forward as it is read.

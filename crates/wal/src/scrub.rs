@@ -4,13 +4,13 @@ use std::{fmt, io};
 
 use quorate_core::StoreId;
 
-use crate::disk::read_full;
+use crate::disk::{Disk, File, Open, read_full};
 use crate::format::{SegmentHeader, salt};
 use crate::names::{STORE, sealed_name};
 use crate::recover::{look_at, start};
 use crate::scan::{End, Walker};
 use crate::sealed::{HEADER, Opened, checksum_mismatch};
-use crate::{Disk, Error, File, Log, Open};
+use crate::{Error, Log};
 
 /// One pass over the segments and sealed files that a log had when [`Log::scrub`] was called.
 ///

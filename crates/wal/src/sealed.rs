@@ -2,12 +2,12 @@ use bytes::Bytes;
 use quorate_core::{Outcome, StoreId};
 use std::io;
 
+use crate::Error;
 use crate::claim::Ended;
-use crate::disk::read_full;
+use crate::disk::{Disk, File, Open, read_full};
 use crate::error::is_full;
 use crate::format::{VERSION, u32_at, u64_at};
 use crate::names::{TEMPORARY, sealed_file, sealed_name};
-use crate::{Disk, Error, File, Open};
 
 /// Atomically replaced, checksummed files in the log's directory, for snapshots and checkpoints.
 ///

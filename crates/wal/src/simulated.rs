@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_core::Rng;
 
-use crate::{Claim, Disk, File, Open};
+use crate::disk::{Claim, Disk, File, Open};
 
 mod state;
 use state::State;

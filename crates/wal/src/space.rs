@@ -7,10 +7,11 @@
 use quorate_core::Outcome;
 
 use crate::config::FIRST_SEGMENT;
+use crate::disk::Disk;
 use crate::error::is_full;
 use crate::log::Segment;
 use crate::prepare::Spare;
-use crate::{Disk, Error, Log};
+use crate::{Error, Log};
 
 impl<D: Disk> Log<D> {
     /// Stops writing to a segment file in which a [scrub](Log::scrub) has found damage. Returns whether the

@@ -3,10 +3,11 @@ use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 
+use crate::disk::Disk;
 use crate::format::{GROUP_HEADER, Kind, RECORD_HEADER, SEGMENT_HEADER, encode_record, footprint, salt};
 use crate::log::Segment;
 use crate::stream::{Bounds, Place, Stream};
-use crate::{Disk, Error, Log, StreamId};
+use crate::{Error, Log, StreamId};
 
 /// The staged groups, which have their disk positions but are not written yet.
 #[derive(Debug, Default)]

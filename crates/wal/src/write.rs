@@ -1,8 +1,9 @@
 use std::io;
 
+use crate::disk::{Disk, File};
 use crate::format::{GROUP_HEADER, GroupHeader, SegmentHeader, footprint};
 use crate::prepare::Spare;
-use crate::{Disk, Error, File, Log};
+use crate::{Error, Log};
 
 impl<D: Disk> Log<D> {
     /// Makes all staged changes durable with one write and one sync, however many streams they touch (group

@@ -5,7 +5,9 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, ThreadId};
 
-use quorate_wal::{Config, Disk, File, Log, Open, SimulatedDisk, SimulatedFile, StreamId};
+use quorate_wal::disk::{Disk, File, Open};
+use quorate_wal::simulated::SimulatedFile;
+use quorate_wal::{Config, Log, SimulatedDisk, StreamId};
 
 /// A disk or file that records the threads that close files.
 #[derive(Clone)]

@@ -2,7 +2,8 @@
 
 use crate::oracle::{Change, Model, contents};
 use quorate_core::Rng;
-use quorate_wal::{Config, CrashFates, Error, Log, SimulatedDisk, StreamId, Tear};
+use quorate_wal::simulated::{CrashFates, Tear};
+use quorate_wal::{Config, Error, Log, SimulatedDisk, StreamId};
 
 fn config() -> Config {
     Config { spare_segments: 1, ..Config::with_segment_bytes(4096) }

@@ -4,7 +4,8 @@
 use crate::oracle::{Change, Model, contents};
 use proptest::prelude::*;
 use quorate_core::{Outcome, Rng, StoreId};
-use quorate_wal::{Config, CrashFates, Error, Log, SimulatedDisk, StreamId};
+use quorate_wal::simulated::CrashFates;
+use quorate_wal::{Config, Error, Log, SimulatedDisk, StreamId};
 
 const A: StreamId = StreamId::new(1);
 
@@ -121,7 +122,7 @@ fn newest(disk: &SimulatedDisk) -> (String, String) {
 
 #[test]
 fn missing_duplicate_and_foreign_files_are_refused() {
-    use quorate_wal::Disk;
+    use quorate_wal::disk::Disk;
     let (disk, log, _) = filled(5, 60);
     log.close().unwrap();
     let (top, before) = newest(&disk);

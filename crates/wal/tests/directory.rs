@@ -3,7 +3,8 @@
 
 use std::fs;
 
-use quorate_wal::{Config, Directory, Error, Log, StreamId};
+use quorate_wal::disk::Directory;
+use quorate_wal::{Config, Error, Log, StreamId};
 
 const A: StreamId = StreamId::new(1);
 

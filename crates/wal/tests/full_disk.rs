@@ -2,7 +2,9 @@
 #![allow(clippy::unwrap_used, reason = "test code")]
 
 use quorate_core::Rng;
-use quorate_wal::{Config, CrashFates, Disk, Error, Log, SimulatedDisk, StreamId, Tear};
+use quorate_wal::disk::Disk;
+use quorate_wal::simulated::{CrashFates, Tear};
+use quorate_wal::{Config, Error, Log, SimulatedDisk, StreamId};
 
 use crate::oracle::{Change, Model, contents};
 use crate::space::Concurrent;

@@ -1,7 +1,8 @@
 //! After a kill or a failed sync, data can be readable without being durable.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on stops where it stands")]
 
-use quorate_wal::{Config, CrashFates, Error, Log, SimulatedDisk, StreamId};
+use quorate_wal::simulated::CrashFates;
+use quorate_wal::{Config, Error, Log, SimulatedDisk, StreamId};
 
 const A: StreamId = StreamId::new(1);
 

@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers")]
 
-use quorate_wal::{Config, CrashFates, Directory, Disk, Error, File, Log, Salvage, SimulatedDisk, StreamId};
+use quorate_wal::disk::{Directory, Disk, File};
+use quorate_wal::simulated::CrashFates;
+use quorate_wal::{Config, Error, Log, Salvage, SimulatedDisk, StreamId};
 
 const STREAM: StreamId = StreamId::new(1);
 

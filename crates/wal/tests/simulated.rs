@@ -2,7 +2,9 @@
 //! possible.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on stops where it stands")]
 
-use quorate_wal::{Chances, Config, CrashFates, Disk, Error, File, Log, Open, SimulatedDisk, StreamId};
+use quorate_wal::disk::{Disk, File, Open};
+use quorate_wal::simulated::{Chances, CrashFates};
+use quorate_wal::{Config, Error, Log, SimulatedDisk, StreamId};
 
 const A: StreamId = StreamId::new(1);
 

@@ -3,7 +3,9 @@
 
 use std::io;
 
-use quorate_wal::{Claim, Config, Disk, Error, Log, Open, SimulatedDisk, SimulatedFile, StreamId};
+use quorate_wal::disk::{Claim, Disk, Open};
+use quorate_wal::simulated::SimulatedFile;
+use quorate_wal::{Config, Error, Log, SimulatedDisk, StreamId};
 
 const A: StreamId = StreamId::new(1);
 const B: StreamId = StreamId::new(2);

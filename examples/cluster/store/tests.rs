@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_raft::{Command, StateMachine};
+use quorate_raft::StateMachine;
+use quorate_raft::state_machine::Command;
 
 use super::*;
 

@@ -21,7 +21,7 @@ pub(crate) async fn open(urls: &str, name: &str) -> Result<(EventStore, Arc<dyn 
 
 /// Deletes the streams of a temporary run. Its name ends in random digits, so no other stream starts with it.
 pub(crate) async fn delete_streams(urls: &str, name: &str) -> Result {
-    let client = connect(urls).await?.client().ok_or("the connection has no client")?;
+    let client = connect(urls).await?.client();
     let context = async_nats::jetstream::new(client);
     let streams: Vec<String> = context.stream_names().try_collect().await?;
     for stream in streams.iter().filter(|stream| stream.starts_with(name)) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_example_sharded::{BoxError, Client, Store, config};
 use quorate_sharded::handle::Stop;
-use quorate_sharded::raft::Storage;
+use quorate_sharded::raft::storage::Storage;
 use quorate_sharded::{Handle, Log, Seed, Server};
 use quorate_test_support::releases;
 use quorate_test_support::transport::{Forward, Wrapper};

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_net::Endpoint;
-use quorate_raft::{Config, Event, Log, Node, ProposeError};
+use quorate_raft::status::Event;
+use quorate_raft::{Config, Log, Node, ProposeError};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::broadcast::error::RecvError;

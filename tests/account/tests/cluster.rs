@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 
-use quorate_raft::{Entry, Log, Recovered, Snapshot, Storage};
+use quorate_raft::Log;
+use quorate_raft::storage::{Entry, Recovered, Snapshot, Storage};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};

@@ -9,8 +9,9 @@ use quorate_balance::handle::{BalancerEvent, Handle};
 use quorate_balance::{Backend, BackendState, Client, Error, KeyHash, NoBackend, Policy};
 use quorate_client_tests::recipes;
 use quorate_discovery::{Discovery, Instance, Static};
+use quorate_resilience::Outcome;
 use quorate_resilience::http_middleware::ClientLayer;
-use quorate_resilience::{NoRetry, Outcome};
+use quorate_resilience::retry::NoRetry;
 use tokio::time::{Instant, sleep};
 use tower::{Layer, ServiceExt};
 

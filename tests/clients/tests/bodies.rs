@@ -9,7 +9,8 @@ use http::{Request, Response};
 use http_body_util::BodyExt;
 use quorate_balance::client::ClientConfig;
 use quorate_balance::{BackendState, Client};
-use quorate_resilience::{NoRetry, Outcome};
+use quorate_resilience::Outcome;
+use quorate_resilience::retry::NoRetry;
 use tokio::time::{Instant, sleep};
 
 use crate::support::*;

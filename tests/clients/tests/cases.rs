@@ -18,9 +18,8 @@ use quorate_balance::{Balance, Balancer, Client, Config};
 use quorate_client_tests::{Order, OrdersClient};
 use quorate_example_gateway::Gateway;
 use quorate_resilience::http_middleware::{ByStatus, Classifier, ClientLayer};
-use quorate_resilience::{
-    BudgetConfig, Failure, Outcome, RetryBudget, RetryConfig, RetryPolicy, Stages, Verdict,
-};
+use quorate_resilience::retry::{BudgetConfig, RetryConfig};
+use quorate_resilience::{Failure, Outcome, RetryBudget, RetryPolicy, Stages, Verdict};
 use tower::util::BoxCloneService;
 use tower::{BoxError, Layer, Service, ServiceExt};
 

@@ -10,11 +10,12 @@ use quorate_balance::{BackendState, Balance, Balancer, Client, Handle, NoBackend
 use quorate_client_tests::health_server::{Health, HealthServer};
 use quorate_client_tests::orders_server::{Orders, OrdersServer};
 use quorate_client_tests::{HealthRequest, HealthResponse, Order, OrdersClient, recipes};
+use quorate_resilience::circuit_breaker::BreakerConfig;
+use quorate_resilience::clock::Clock;
+use quorate_resilience::error::Rejected;
 use quorate_resilience::http_middleware::ClientLayer;
-use quorate_resilience::{
-    Breaker, BreakerConfig, BudgetConfig, Clock, Outcome, Pipeline, Rejected, RetryBudget, RetryConfig,
-    RetryPolicy, Stages, TokioClock,
-};
+use quorate_resilience::retry::{BudgetConfig, RetryConfig};
+use quorate_resilience::{Breaker, Outcome, Pipeline, RetryBudget, RetryPolicy, Stages, TokioClock};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status, Streaming, body::Body};
 use tower::{Layer, ServiceExt};

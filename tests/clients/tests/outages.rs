@@ -306,7 +306,7 @@ async fn the_budget_holds_while_all_backends_shed_half_of_their_load() {
     for is_layer in [false, true] {
         let count = Count::default();
         let counter = count.clone();
-        let rng = std::sync::Arc::new(std::sync::Mutex::new(quorate_resilience::Rng::from_seed(7)));
+        let rng = std::sync::Arc::new(std::sync::Mutex::new(quorate_resilience::retry::Rng::from_seed(7)));
         let answer = move || {
             counter.add();
             std::future::ready(status(if rng.lock().unwrap().index(2) == 0 { 503 } else { 200 }))

@@ -14,7 +14,8 @@ use quorate_examples::client::connect;
 use quorate_examples::console::Console;
 use quorate_examples::directory::{Directory, Wanted};
 use quorate_examples::supervisor::{Cluster, Plan, REFUSE_AFTER};
-use quorate_sim::check::{Budget, History, Operation, Register, Value, Verdict, linearizable, minimal};
+use quorate_sim::check::history::Operation;
+use quorate_sim::check::{Budget, History, Register, Value, Verdict, linearizable, minimal};
 use redis::{Cmd, FromRedisValue};
 use tokio::time::{Instant, sleep};
 

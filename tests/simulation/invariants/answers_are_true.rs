@@ -2,8 +2,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::raft::{Answer, Client, Host, OperationId, Seen, seen};
 use quorate_core::Outcome;
-use quorate_raft::Index;
-use quorate_sim::{Step, World};
+use quorate_raft::storage::Index;
+use quorate_sim::World;
+use quorate_sim::world::Step;
 
 /// No acknowledged write is lost or applied twice, and a write reported as not done is never applied.
 ///

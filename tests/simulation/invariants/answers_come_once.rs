@@ -2,7 +2,8 @@ use std::collections::BTreeMap;
 
 use crate::raft::{Host, OperationId, Seen, seen};
 use quorate_core::NodeId;
-use quorate_sim::{Step, StepKind, World};
+use quorate_sim::World;
+use quorate_sim::world::{Step, StepKind};
 
 /// Each request is answered at most once, and only by the node and incarnation that received it.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {

@@ -1,8 +1,10 @@
 use std::collections::BTreeMap;
 
 use quorate_core::NodeId;
-use quorate_raft::{EntryId, Event};
-use quorate_sim::{Step, World};
+use quorate_raft::status::Event;
+use quorate_raft::storage::EntryId;
+use quorate_sim::World;
+use quorate_sim::world::Step;
 
 use crate::raft::{Host, Seen, seen};
 

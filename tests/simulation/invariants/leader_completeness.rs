@@ -1,8 +1,10 @@
 use std::collections::BTreeMap;
 
 use crate::raft::{Host, Seen, seen};
-use quorate_raft::{EntryId, Event, Index, RoleKind, Term};
-use quorate_sim::{Step, World};
+use quorate_raft::status::{Event, RoleKind};
+use quorate_raft::storage::{EntryId, Index, Term};
+use quorate_sim::World;
+use quorate_sim::world::Step;
 
 /// Leader completeness: what is committed in a term is in the logs of the leaders of all later terms (Raft,
 /// figure 3); and no two nodes take different entries for committed.

@@ -1,6 +1,8 @@
 use quorate_core::NodeId;
-use quorate_raft::{Event, RoleKind, Term};
-use quorate_sim::{Step, World};
+use quorate_raft::status::{Event, RoleKind};
+use quorate_raft::storage::Term;
+use quorate_sim::World;
+use quorate_sim::world::Step;
 
 use crate::raft::{Host, Seen, seen};
 

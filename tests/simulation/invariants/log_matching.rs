@@ -1,8 +1,9 @@
 use std::collections::BTreeMap;
 
 use crate::raft::{Digest, Host, Seen, seen};
-use quorate_raft::{EntryId, Term};
-use quorate_sim::{Step, World};
+use quorate_raft::storage::{EntryId, Term};
+use quorate_sim::World;
+use quorate_sim::world::Step;
 
 /// Log matching: if two logs hold an entry with the same index and term, they are the same up to there (Raft,
 /// figure 3).

@@ -1,6 +1,7 @@
 use crate::raft::{Host, Seen, seen};
-use quorate_raft::Event;
-use quorate_sim::{Step, World};
+use quorate_raft::status::Event;
+use quorate_sim::World;
+use quorate_sim::world::Step;
 
 /// No correct node's message is refused as a protocol violation: a late, duplicated or reordered message was
 /// true when it was sent.

@@ -2,8 +2,10 @@ use std::collections::BTreeMap;
 
 use crate::raft::{Host, Seen, seen};
 use quorate_core::NodeId;
-use quorate_raft::{Event, RoleKind, Term};
-use quorate_sim::{Step, World};
+use quorate_raft::status::{Event, RoleKind};
+use quorate_raft::storage::Term;
+use quorate_sim::World;
+use quorate_sim::world::Step;
 
 /// Election safety: at most one leader is elected in a term (Raft, figure 3), for all time.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {

@@ -2,8 +2,9 @@ use std::collections::BTreeMap;
 
 use crate::raft::{Host, Seen, seen};
 use quorate_core::{NodeId, StoreId};
-use quorate_raft::Term;
-use quorate_sim::{Step, World};
+use quorate_raft::storage::Term;
+use quorate_sim::World;
+use quorate_sim::world::Step;
 
 /// Votes and acknowledgements are sent only once they are durable, and a node votes at most once per term,
 /// even across crashes.

@@ -1,7 +1,8 @@
 use std::collections::BTreeMap;
 
-use quorate_raft::Index;
-use quorate_sim::{Step, World};
+use quorate_raft::storage::Index;
+use quorate_sim::World;
+use quorate_sim::world::Step;
 
 use crate::raft::{Answer, Host, Invocation, Level, OperationId, Seen, seen};
 

@@ -1,7 +1,8 @@
 use std::collections::BTreeSet;
 
-use quorate_raft::Event;
-use quorate_sim::{Step, World};
+use quorate_raft::status::Event;
+use quorate_sim::World;
+use quorate_sim::world::Step;
 
 use crate::raft::{Host, Seen, seen};
 

@@ -1,5 +1,6 @@
-use quorate_raft::Event;
-use quorate_sim::{Step, World};
+use quorate_raft::status::Event;
+use quorate_sim::World;
+use quorate_sim::world::Step;
 
 use crate::raft::{Host, Seen, seen};
 

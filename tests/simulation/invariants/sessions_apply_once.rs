@@ -1,8 +1,10 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{Outcome, Time};
-use quorate_raft::{Index, SessionId};
-use quorate_sim::{Step, World};
+use quorate_raft::session::SessionId;
+use quorate_raft::storage::Index;
+use quorate_sim::World;
+use quorate_sim::world::Step;
 
 use crate::raft::{Answer, Host, Invocation, OperationId, Request, Seen, seen};
 

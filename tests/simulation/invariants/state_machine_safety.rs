@@ -1,6 +1,7 @@
 use crate::raft::{Answer, Host, Seen, seen};
-use quorate_raft::{EntryId, Index};
-use quorate_sim::{Step, World};
+use quorate_raft::storage::{EntryId, Index};
+use quorate_sim::World;
+use quorate_sim::world::Step;
 
 /// State-machine safety: the machines of all nodes apply the same entries in the same order (Raft, figure 3).
 ///

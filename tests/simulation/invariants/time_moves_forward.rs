@@ -1,6 +1,7 @@
 use quorate_core::Time;
 use quorate_raft::ApplyContext;
-use quorate_sim::{Step, World};
+use quorate_sim::World;
+use quorate_sim::world::Step;
 
 use crate::raft::{Host, Seen, seen};
 

@@ -1,5 +1,6 @@
 use crate::raft::Host;
-use quorate_sim::{Step, StepKind, World};
+use quorate_sim::World;
+use quorate_sim::world::{Step, StepKind};
 
 /// A storage recovers all synced writes, followed by a prefix of the unsynced ones.
 pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {

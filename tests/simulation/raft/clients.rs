@@ -1,6 +1,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::Rng;
-use quorate_raft::{Index, ReadToken, SessionId};
+use quorate_raft::session::{ReadToken, SessionId};
+use quorate_raft::storage::Index;
 use quorate_sim::check::Value;
 
 /// Identifies a client operation within a run.

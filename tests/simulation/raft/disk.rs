@@ -1,8 +1,10 @@
 use std::collections::VecDeque;
 
 use quorate_core::NodeId;
-use quorate_raft::engine::{ApplyError, EngineInput, SnapshotReader, SnapshotTask, Snapshots};
-use quorate_raft::{Input, LoadRequest, Snapshot, SnapshotMeta, Storage, StorageError, Write, WriteId};
+use quorate_raft::engine::{
+    ApplyError, EngineInput, Input, LoadRequest, SnapshotReader, SnapshotTask, Snapshots,
+};
+use quorate_raft::storage::{Snapshot, SnapshotMeta, Storage, StorageError, Write, WriteId};
 
 use super::medium::Medium;
 use super::shadow::{Shadow, Written};

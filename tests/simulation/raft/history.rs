@@ -5,7 +5,10 @@ use std::rc::Rc;
 use quorate_core::NodeId;
 use quorate_core::Outcome as Effect;
 use quorate_sim::check::{Budget, Call, Register, Value};
-use quorate_sim::{Recorder, Step, StepKind, Ticket, Trace, Violation, World};
+use quorate_sim::clients::{Recorder, Ticket};
+use quorate_sim::traces::Trace;
+use quorate_sim::world::{Step, StepKind};
+use quorate_sim::{Violation, World};
 
 use super::clients::{Client, Invocation, Level, OperationId};
 use super::holders::Holders;

@@ -4,9 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{NodeId, Outcome, Time};
-use quorate_raft::{Index, ReadToken};
-use quorate_sim::check::{self, Call, Register, Reply, Value, Verdict};
-use quorate_sim::{Trace, Violation};
+use quorate_raft::session::ReadToken;
+use quorate_raft::storage::Index;
+use quorate_sim::Violation;
+use quorate_sim::check::history::Reply;
+use quorate_sim::check::{self, Call, Register, Value, Verdict};
+use quorate_sim::traces::Trace;
 
 use super::clients::{Client, Level, OperationId};
 use super::history::{BUDGET, value};
@@ -26,7 +29,7 @@ struct Holder {
     /// The newest index that it has written or read.
     seen: Index,
     /// The operation that it waits for, its place in the history, and when it gives up.
-    open: Option<(OperationId, check::OperationId, Time)>,
+    open: Option<(OperationId, check::history::OperationId, Time)>,
 }
 
 impl Holders {

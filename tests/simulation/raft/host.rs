@@ -9,13 +9,21 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use quorate_core::{Core, NodeId, Outcome, Rng, StoreId, Time};
-use quorate_raft::engine::{AdminRequest, Engine, EngineInput, EngineOutput, Envelope, SnapshotView};
-use quorate_raft::{
-    EntryId, EntryPayload, Index, Input, Members, Misconfiguration, Output, Payload, ReadError, RoleKind,
-    Status, WriteId,
+use quorate_raft::ReadError;
+use quorate_raft::engine::{
+    AdminRequest, Engine, EngineInput, EngineOutput, Envelope, Input, Output, SnapshotView,
 };
-use quorate_sim::{Action, Allowance, DiskPromise, Event, Node, Trace, Violation, WallClock};
-use quorate_wal::{Chances, CrashFates};
+use quorate_raft::error::Misconfiguration;
+use quorate_raft::members::Members;
+use quorate_raft::status::{RoleKind, Status};
+use quorate_raft::storage::{EntryId, EntryPayload, Index, WriteId};
+use quorate_raft::wire::Payload;
+use quorate_sim::faults::DiskPromise;
+use quorate_sim::node::WallClock;
+use quorate_sim::traces::Trace;
+use quorate_sim::world::Allowance;
+use quorate_sim::{Action, Event, Node, Violation};
+use quorate_wal::simulated::{Chances, CrashFates};
 
 use self::apply::{Application, Apply};
 use self::transfers::Transfers;
@@ -397,19 +405,19 @@ impl Host {
             Output::Event(event) => {
                 self.trace.line(|| format!("n{}        event     {event:?}", self.id));
                 let is_false = match event {
-                    quorate_raft::Event::Misconfigured(Misconfiguration::ForeignCluster { .. }) => {
-                        !self.options.upgrades
-                    }
-                    quorate_raft::Event::RollbackDetected { .. } => {
+                    quorate_raft::status::Event::Misconfigured(Misconfiguration::ForeignCluster {
+                        ..
+                    }) => !self.options.upgrades,
+                    quorate_raft::status::Event::RollbackDetected { .. } => {
                         self.options.deployment.borrow().restored != Some(self.id)
                     }
-                    quorate_raft::Event::Diverged { .. } => true,
+                    quorate_raft::status::Event::Diverged { .. } => true,
                     _ => false,
                 };
                 match event {
-                    quorate_raft::Event::MembersChanged(_) => self.count("configurations learned"),
-                    quorate_raft::Event::SnapshotInstalled { .. } => self.snapshot_installed(),
-                    quorate_raft::Event::Compacted { .. } => self.count("compactions"),
+                    quorate_raft::status::Event::MembersChanged(_) => self.count("configurations learned"),
+                    quorate_raft::status::Event::SnapshotInstalled { .. } => self.snapshot_installed(),
+                    quorate_raft::status::Event::Compacted { .. } => self.count("compactions"),
                     _ => {}
                 }
                 if is_false {

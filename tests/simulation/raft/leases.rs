@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_sim::{Partition, PartitionKind, Violation};
+use quorate_sim::Violation;
+use quorate_sim::links::{Partition, PartitionKind};
 
 use super::clients::Level;
 use super::host::Task;
@@ -49,8 +50,8 @@ impl Cluster {
             let writer = others[self.rng.index(others.len())];
             self.ask(writer, Task::Propose);
         }
-        self.world.mend(first_cut);
-        self.world.mend(second_cut);
+        self.world.heal_fault(first_cut);
+        self.world.heal_fault(second_cut);
         Ok(())
     }
 

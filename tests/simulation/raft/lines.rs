@@ -5,7 +5,9 @@ use std::hash::{Hash, Hasher};
 use bytes::{Bytes, BytesMut};
 use quorate_core::{Fingerprint, NodeId, Rng};
 use quorate_raft::engine::Envelope;
-use quorate_raft::{Payload, Write, wire};
+use quorate_raft::storage::Write;
+use quorate_raft::wire;
+use quorate_raft::wire::Payload;
 use quorate_sim::Violation;
 
 use super::clients::OperationId;

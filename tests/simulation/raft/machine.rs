@@ -7,10 +7,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_core::{Fingerprint, Rng};
-use quorate_raft::{
-    ApplyContext, Checkpoint, CommandError, DiskStateMachine, EntryId, Index, ResponseCodec, RestoreError,
-    SnapshotWriter, StateMachine,
+use quorate_raft::engine::Checkpoint;
+use quorate_raft::state_machine::{
+    CommandError, DiskStateMachine, ResponseCodec, RestoreError, SnapshotWriter,
 };
+use quorate_raft::storage::{EntryId, Index};
+use quorate_raft::{ApplyContext, StateMachine};
 
 use super::clients::{OperationId, REGISTERS};
 use super::programs::Command;

@@ -1,8 +1,10 @@
 use std::fmt;
 
 use quorate_core::Rng;
-use quorate_raft::{Log, Recovered, Storage, StorageError};
-use quorate_wal::{Chances, Config, CrashFates, SimulatedDisk, Tear};
+use quorate_raft::Log;
+use quorate_raft::storage::{Recovered, Storage, StorageError};
+use quorate_wal::simulated::{Chances, CrashFates, Tear};
+use quorate_wal::{Config, SimulatedDisk};
 
 use super::options::Options;
 

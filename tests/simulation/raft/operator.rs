@@ -4,8 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{BootId, NodeId, Rng, Time};
+use quorate_raft::Config;
 use quorate_raft::engine::{AdminRequest, Engine};
-use quorate_raft::{Change, Config, Index, Misconfiguration, RoleKind, StartError};
+use quorate_raft::error::{Misconfiguration, StartError};
+use quorate_raft::members::Change;
+use quorate_raft::status::RoleKind;
+use quorate_raft::storage::Index;
 use quorate_sim::{Run, Violation, World};
 use quorate_wal::SimulatedDisk;
 

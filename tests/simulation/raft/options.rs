@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_raft::Config;
-use quorate_sim::{Coup, DiskPromise, Faults, Promise, Swarm};
+use quorate_sim::faults::{Coup, DiskPromise};
+use quorate_sim::{Faults, Promise, Swarm};
 
 use super::features::{DRIFT_PPM_MAX, Features};
 use super::machine::Padding;

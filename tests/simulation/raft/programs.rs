@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_raft::CommandError;
+use quorate_raft::state_machine::CommandError;
 use quorate_sim::Violation;
 
 use super::scenario::Cluster;
@@ -43,7 +43,7 @@ impl Command {
     }
 }
 
-impl quorate_raft::Command for Command {
+impl quorate_raft::state_machine::Command for Command {
     fn encode(&self) -> Result<Bytes, CommandError> {
         Ok(self.0.clone())
     }

@@ -1,6 +1,7 @@
 use quorate_core::{Core, Time};
-use quorate_raft::engine::{Engine, EngineInput, EngineOutput, Envelope};
-use quorate_raft::{Input, Output, Raft, Status};
+use quorate_raft::engine::{Engine, EngineInput, EngineOutput, Envelope, Input, Output};
+use quorate_raft::legacy::Raft;
+use quorate_raft::status::Status;
 
 /// The software that a host runs.
 pub(super) enum Release {

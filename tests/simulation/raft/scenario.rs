@@ -2,8 +2,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Outcome, Rng, Time};
-use quorate_raft::RoleKind;
-use quorate_sim::{Network, Run, Step, StepKind, Violation, World};
+use quorate_raft::status::RoleKind;
+use quorate_sim::links::Network;
+use quorate_sim::world::{Step, StepKind};
+use quorate_sim::{Run, Violation, World};
 
 use super::clients::{Client, Level, OperationId};
 use super::history::History;

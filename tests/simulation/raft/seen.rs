@@ -1,5 +1,8 @@
 use quorate_core::{NodeId, Outcome};
-use quorate_raft::{EntryId, Event, Index, ProposalId, ReadToken, Term};
+use quorate_raft::engine::ProposalId;
+use quorate_raft::session::ReadToken;
+use quorate_raft::status::Event;
+use quorate_raft::storage::{EntryId, Index, Term};
 
 use super::clients::{Invocation, OperationId};
 use super::machine::Execution;

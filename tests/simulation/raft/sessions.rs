@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
-use quorate_raft::SessionId;
+use quorate_raft::session::SessionId;
 use quorate_sim::check::{Call, Value};
-use quorate_sim::{Recorder, Ticket};
+use quorate_sim::clients::{Recorder, Ticket};
 
 use super::clients::{Client, OperationId, Request};
 use super::history::value;

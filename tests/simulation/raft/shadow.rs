@@ -3,7 +3,7 @@ use std::hash::{Hash, Hasher};
 use std::ops::RangeInclusive;
 
 use quorate_core::Fingerprint;
-use quorate_raft::{Entry, EntryId, EntryPayload, HardState, Index, Recovered, Term, Write};
+use quorate_raft::storage::{Entry, EntryId, EntryPayload, HardState, Index, Recovered, Term, Write};
 
 /// A model of a node's storage, built from its writes alone. It holds each entry's term and payload digest.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

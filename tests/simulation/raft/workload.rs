@@ -1,7 +1,7 @@
 //! What clients ask for while the faults last.
 
 use quorate_core::NodeId;
-use quorate_raft::ReadToken;
+use quorate_raft::session::ReadToken;
 use quorate_sim::Violation;
 use std::time::Duration;
 

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_transport::error::{AddressError, RegisterError};
 use quorate_transport::{
-    Access, AddressError, Body, CallError, Handler, Incoming, Message, NodeId, NodeIdentity, ProtocolId,
-    RegisterError, Registration, SendError, Status, StatusCode, Transport,
+    Access, Body, CallError, Handler, Incoming, Message, NodeId, NodeIdentity, ProtocolId, Registration,
+    SendError, Status, StatusCode, Transport,
 };
 
 /// Which methods of [`Transport`] reach the inner transport. The others keep the trait's defaults.

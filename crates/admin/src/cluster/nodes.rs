@@ -9,7 +9,8 @@ use quorate_raft::client::ClientError;
 use quorate_raft::client::operator::{self, Description, Request, ServiceDescription, StopVerdict};
 use quorate_raft::handle::UnsafeToStop;
 use quorate_raft::{NodeId, Seed};
-use quorate_transport::{AddressError, CallError, Message, Refusal, StatusCode, Transport};
+use quorate_transport::error::{AddressError, Refusal};
+use quorate_transport::{CallError, Message, StatusCode, Transport};
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout_at};
 

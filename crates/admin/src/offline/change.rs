@@ -11,7 +11,7 @@ use quorate_raft::recovery::offline::{self, Replica, restore_file};
 use quorate_raft::recovery::{RecoveryError, clone_as, force_recover};
 use quorate_raft::storage::EntryId;
 use quorate_raft::{Log, NodeId};
-use quorate_wal::{Directory, Disk};
+use quorate_wal::disk::{Directory, Disk};
 use serde_json::json;
 
 use super::backup::Backup;

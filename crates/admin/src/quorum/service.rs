@@ -53,7 +53,7 @@ pub(crate) async fn give_up(connection: &Connection, lost: &[NodeId]) -> Result<
 fn classify(error: AdminError) -> ClientError {
     match in_shell_terms(error) {
         AdminError::Unreachable(cause) => ClientError::Unavailable(cause),
-        error if error.outcome() == quorate_raft::Outcome::Unknown => {
+        error if error.outcome() == quorate_raft::error::Outcome::Unknown => {
             ClientError::Unavailable(error.to_string())
         }
         error => ClientError::Refused(error.to_string()),

@@ -1,5 +1,6 @@
+use quorate_raft::Node;
+use quorate_raft::state_machine::Bytes;
 use quorate_raft::storage::{HardState, Storage, StoreId, Write};
-use quorate_raft::{Bytes, Node};
 use quorate_test_support::releases;
 
 use super::*;

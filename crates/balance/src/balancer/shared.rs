@@ -6,8 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use arc_swap::ArcSwap;
 use quorate_driver::handle::{Observer, Stop, Task};
+use quorate_resilience::clock::Clock;
+use quorate_resilience::health::NodeId;
 use quorate_resilience::route::{self, Backends, Target};
-use quorate_resilience::{Clock, NodeId, Time, TokioClock};
+use quorate_resilience::{Time, TokioClock};
 use tokio::sync::Notify;
 
 use super::lock;

@@ -12,7 +12,7 @@ use http::{Request, Response, Uri};
 use http_body::Body;
 use hyper_util::client::legacy::connect::Connection;
 use quorate_resilience::http_middleware::ByStatus;
-use quorate_ring::KeyHash;
+use quorate_ring::hashing::KeyHash;
 use tower_service::Service;
 
 use super::call::Shared;

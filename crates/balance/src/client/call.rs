@@ -7,8 +7,9 @@ use std::time::Duration;
 use http::request::Parts;
 use http::{Method, Response, Version};
 use quorate_resilience::http_middleware::internal::{self, Replay, Summary};
-use quorate_resilience::{Failure, NoRetry, Outcome};
-use quorate_ring::KeyHash;
+use quorate_resilience::retry::NoRetry;
+use quorate_resilience::{Failure, Outcome};
+use quorate_ring::hashing::KeyHash;
 use tokio::time::{Instant, timeout_at};
 
 use super::endpoint::Dialer;

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use quorate_driver::{Checkable, InvalidConfig};
-use quorate_resilience::BudgetConfig;
+use quorate_resilience::retry::BudgetConfig;
 
 use crate::{Config, Error, Policy};
 

@@ -3,8 +3,10 @@
 use std::future::{pending, poll_fn};
 use std::time::Duration;
 
+use quorate_resilience::clock::Clock;
+use quorate_resilience::retry::Hint;
 use quorate_resilience::route::{HEDGE_RECHECK, HedgeAccount, hedge_delay};
-use quorate_resilience::{Clock, Failure, Hint, TokioClock};
+use quorate_resilience::{Failure, TokioClock};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Retries;

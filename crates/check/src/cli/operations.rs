@@ -1,13 +1,13 @@
 use std::collections::BTreeSet;
 
 use crate::causal::{CausalError, Causality, causal_within};
-use crate::linear::minimal_with_format;
+use crate::history::{Counts, Operation, Reply};
+use crate::linear::{Exhausted, Minimal, Violation, minimal_with_format};
 use crate::read::Recorded;
 use crate::session::{SessionError, VersionOrder, sessions};
 use crate::txn::Finding;
 use crate::{
-    Budget, Call, Counts, Exhausted, History, Minimal, Model, Operation, Reply, Value, Verdict, Violation,
-    linearizable, minimal_sequential, picture, sequential,
+    Budget, Call, History, Model, Value, Verdict, linearizable, minimal_sequential, picture, sequential,
 };
 
 use super::options::Options;

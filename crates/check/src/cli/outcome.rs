@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::options::Options;
 use super::{UNKNOWN, warn};
-use crate::Counts;
+use crate::history::Counts;
 use crate::read::ReadError;
 use crate::txn::Finding;
 

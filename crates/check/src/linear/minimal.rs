@@ -114,8 +114,8 @@ impl Start {
 /// so the result proves that the whole history is invalid. It then drops operations that no other depends on.
 /// If that is shorter, the result starts at a quiescent point ([`Start`]).
 ///
-/// A long history of a [`Queue`](crate::Queue), [`Set`](crate::Set), [`AppendList`](crate::AppendList) or
-/// appended [`Kv`](crate::Kv) string can instead be reduced to a few items. The result then has the
+/// A long history of a [`Queue`](crate::models::Queue), [`Set`](crate::models::Set), [`AppendList`](crate::models::AppendList) or
+/// appended [`Kv`](crate::models::Kv) string can instead be reduced to a few items. The result then has the
 /// operations on these items, and the reads that contradict them. Ignore the other items in those reads.
 ///
 /// `effort` limits the events visited; 10 million take about a second. The effort is also limited to O(n log

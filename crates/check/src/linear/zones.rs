@@ -73,7 +73,7 @@ fn gather<M: Model>(
         let (state, is_write) = match model.access(&operation.call, output) {
             Access::Write(state) => (state, true),
             Access::Read(state) if output.is_some() => (state, false),
-            _ if output.is_none() && model.effect(&operation.call, None) == super::super::Effect::Observe => {
+            _ if output.is_none() && model.effect(&operation.call, None) == crate::model::Effect::Observe => {
                 continue;
             }
             _ => return None,

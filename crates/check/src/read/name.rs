@@ -19,19 +19,19 @@ pub enum Format {
 pub enum ModelName {
     /// [`Register`](crate::Register).
     Register,
-    /// [`CasRegister`](crate::CasRegister).
+    /// [`CasRegister`](crate::models::CasRegister).
     CasRegister,
-    /// [`Kv`](crate::Kv).
+    /// [`Kv`](crate::models::Kv).
     Kv,
-    /// [`Counter`](crate::Counter).
+    /// [`Counter`](crate::models::Counter).
     Counter,
-    /// [`Queue`](crate::Queue).
+    /// [`Queue`](crate::models::Queue).
     Queue,
-    /// [`Set`](crate::Set).
+    /// [`Set`](crate::models::Set).
     Set,
-    /// [`Lock`](crate::Lock).
+    /// [`Lock`](crate::models::Lock).
     Lock,
-    /// [`AppendList`](crate::AppendList).
+    /// [`AppendList`](crate::models::AppendList).
     AppendList,
 }
 

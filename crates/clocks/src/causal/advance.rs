@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 use quorate_core::StoreId;
 
 use super::buffer::CausalBuffer;
-use crate::{Dot, Error, Retired, VersionVector};
+use crate::vector::Retired;
+use crate::{Dot, Error, VersionVector};
 
 impl<T> CausalBuffer<T> {
     /// Skips ahead after a state transfer from a peer.

@@ -11,7 +11,8 @@ use quorate_core::StoreId;
 use super::message::CausalMessage;
 use super::received::{Received, Refused};
 use crate::config::{Invalid, rejected, require};
-use crate::{Dot, Error, Retired, VersionVector};
+use crate::vector::Retired;
+use crate::{Dot, Error, VersionVector};
 
 /// The limits of a [`CausalBuffer`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,7 +104,9 @@ impl CausalConfig {
 ///    different numbers of its messages. In that case, exchange the missing messages and repeat.
 ///
 /// ```
-/// # use quorate_clocks::{CausalBuffer, CausalConfig, Retired, StoreId};
+/// # use quorate_clocks::{CausalBuffer, StoreId};
+/// # use quorate_clocks::delivery::CausalConfig;
+/// # use quorate_clocks::vector::Retired;
 /// # let new = |actor| CausalBuffer::<()>::new(StoreId::new(actor), CausalConfig::default());
 /// # let (mut a, mut b, gone) = (new(1)?, new(2)?, StoreId::new(3));
 /// a.retire(gone)?;

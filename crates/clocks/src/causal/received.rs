@@ -15,7 +15,7 @@ pub enum Received {
     Ready,
 }
 
-/// A payload or [`CausalMessage`](crate::CausalMessage) that a causal buffer rejected, with the reason.
+/// A payload or [`CausalMessage`](crate::causal::CausalMessage) that a causal buffer rejected, with the reason.
 /// Converting it into [`Error`] drops the message.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Refused<M> {

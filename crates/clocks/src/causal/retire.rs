@@ -5,7 +5,8 @@ use alloc::collections::BTreeSet;
 use quorate_core::StoreId;
 
 use super::buffer::CausalBuffer;
-use crate::{Error, Retired, VersionVector};
+use crate::vector::Retired;
+use crate::{Error, VersionVector};
 
 impl<T> CausalBuffer<T> {
     /// Permanently marks `actor` as having left, and returns the number of its broadcasts

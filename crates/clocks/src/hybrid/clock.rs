@@ -8,8 +8,9 @@ use core::time::Duration;
 use quorate_core::Time;
 
 use super::HybridStamp;
+use crate::Error;
+use crate::source::TimeSource;
 use crate::sync::{AtomicU64, Ordering, PaddedAtomic};
-use crate::{Error, TimeSource};
 
 /// The limits on clock skew and clock jumps for a [`HybridClock`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +82,7 @@ pub struct HybridClock<S> {
 
 impl<S: TimeSource> HybridClock<S> {
     /// Creates a clock. `source` must count from the Unix epoch: use [`WallSource`](crate::WallSource) or a
-    /// [`CachedSource`](crate::CachedSource) of it.
+    /// [`CachedSource`](crate::source::CachedSource) of it.
     ///
     /// Timestamps can repeat after a restart if the wall clock stepped back. Use [`durable`](Self::durable)
     /// to prevent that.
@@ -175,7 +176,8 @@ impl<S: TimeSource> HybridClock<S> {
     ///
     /// ```
     /// # use core::time::Duration;
-    /// # use quorate_clocks::{HybridClock, HybridConfig, HybridStamp, WallSource};
+    /// # use quorate_clocks::{HybridClock, HybridConfig, WallSource};
+    /// # use quorate_clocks::hybrid::HybridStamp;
     /// # fn load() -> Option<HybridStamp> { None }
     /// # fn store(_: HybridStamp) -> Result<(), Box<dyn std::error::Error>> { Ok(()) }
     /// # fn sleep(_: Duration) {}

@@ -6,8 +6,9 @@ use core::str::FromStr;
 use quorate_core::NodeId;
 use quorate_core::text::pad;
 
+use crate::Error;
+use crate::hybrid::HybridStamp;
 use crate::wire::{Reader, parse_pair};
-use crate::{Error, HybridStamp};
 
 /// A hybrid timestamp and the node that issued it: unique across the cluster, in 16 bytes.
 ///

@@ -3,9 +3,9 @@
 //! Each keeps its progress in the same transaction as the application's changes, so a crash loses both or
 //! neither.
 //!
-//! The `sqlite` feature enables this module with [`rusqlite`] 0.37. A program can link only one SQLite, so
-//! beside `sqlx` or another `rusqlite`, enable `sqlite-any` instead, which accepts 0.32 to 0.44. Then name
-//! the version in your own manifest too, so that an update cannot change the re-exported API.
+//! The `sqlite` feature enables this module with any [`rusqlite`] from 0.32 to 0.44, because a program can
+//! link only one SQLite. Name the version in your own manifest too, so that an update cannot change the
+//! re-exported API.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -27,12 +27,12 @@ async fn client_of(cluster: &NatsCluster) -> Client {
 }
 
 async fn connect(client: &Client, config: JetStreamConfig) -> Result<EventStore, Error> {
-    JetStream::connect(client.clone(), config).await.map(EventStore::new)
+    JetStream::open(client.clone(), config).await.map(EventStore::new)
 }
 
 /// It only has to compile.
 fn _connecting_can_be_spawned(client: Client) {
-    tokio::spawn(JetStream::connect(client, JetStreamConfig::new("shop")));
+    tokio::spawn(JetStream::open(client, JetStreamConfig::new("shop")));
     tokio::spawn(quorate_messaging::JetStream::connect(""));
 }
 

@@ -5,7 +5,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_raft::client::Servers;
-use quorate_transport::{AddressError, CallError, Message, Reason, Transport};
+use quorate_transport::error::{AddressError, Reason};
+use quorate_transport::{CallError, Message, Transport};
 use tokio::sync::watch;
 
 use super::message::{Request, Response};

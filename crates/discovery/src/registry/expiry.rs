@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_raft::{Node, RoleKind, Status, Term};
+use quorate_raft::Node;
+use quorate_raft::status::{RoleKind, Status};
+use quorate_raft::storage::Term;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 

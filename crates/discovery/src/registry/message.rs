@@ -6,7 +6,7 @@ mod frozen;
 use bytes::Bytes;
 use quorate_core::wire::Error;
 use quorate_core::wire_enum;
-use quorate_raft::CommandError;
+use quorate_raft::state_machine::CommandError;
 use quorate_transport::Access;
 
 use crate::Instance;
@@ -106,7 +106,7 @@ impl Wire for Response {
     }
 }
 
-impl quorate_raft::Command for Command {
+impl quorate_raft::state_machine::Command for Command {
     fn encode(&self) -> Result<Bytes, CommandError> {
         Ok(wire::encode(self).into())
     }

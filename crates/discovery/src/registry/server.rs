@@ -10,8 +10,12 @@ use quorate_driver::handle::{
 };
 use quorate_driver::network::Network;
 use quorate_driver::simulation::in_order;
-use quorate_raft::{Config, Node, StartError, StateMachine, StopReason, Storage};
-use quorate_transport::{Body, Incoming, RegisterError, Status, StatusCode, Transport};
+use quorate_raft::error::StartError;
+use quorate_raft::status::StopReason;
+use quorate_raft::storage::Storage;
+use quorate_raft::{Config, Node, StateMachine};
+use quorate_transport::error::RegisterError;
+use quorate_transport::{Body, Incoming, Status, StatusCode, Transport};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::Instrument;

@@ -5,7 +5,8 @@ use std::hash::Hasher;
 
 use bytes::Bytes;
 use quorate_core::Fingerprint;
-use quorate_raft::{RestoreError, StateMachine};
+use quorate_raft::StateMachine;
+use quorate_raft::state_machine::RestoreError;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

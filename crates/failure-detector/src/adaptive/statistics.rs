@@ -1,6 +1,6 @@
 //! The statistics of a peer's arrivals, from which the predictors get their estimates.
 
-use crate::Beat;
+use crate::detector::Beat;
 
 /// A peer's arrival statistics. Uses exponentially weighted averages instead of the papers' sliding windows.
 #[derive(Clone, Debug)]

@@ -11,7 +11,7 @@ use quorate_driver::{Context, Host};
 use quorate_transport::Lane;
 
 use super::{Shared, encode};
-use crate::Heartbeat;
+use crate::heartbeat::Heartbeat;
 
 /// The shared watcher as the driver sees it. Its one input means that time has passed or that a deadline has
 /// moved.

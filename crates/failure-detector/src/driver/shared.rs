@@ -17,8 +17,10 @@ use super::host::SchedulerHost;
 use super::telemetry::Metrics;
 use crate::clock::Clock;
 use crate::detector::nanos;
+use crate::event::{Input, Output};
+use crate::heartbeat::Heartbeat;
 use crate::observed::Throttles;
-use crate::{Error, Event, Heartbeat, Input, Output, Status, Watcher};
+use crate::{Error, Event, Status, Watcher};
 
 pub(crate) struct Shared {
     state: Mutex<State>,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_core::svg::Svg;
 
 use super::{Score, Trace};
-use crate::Method;
+use crate::method::Method;
 
 /// A detector's trade-off between detection time and false positives on one trace.
 #[derive(Clone, PartialEq, Debug)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_core::{Rng, Time};
 
 use super::Trace;
-use crate::Beat;
+use crate::detector::Beat;
 
 /// Synthetic network models for generating traces, each with a 100 ms heartbeat interval.
 ///

@@ -6,9 +6,9 @@ use std::time::Duration;
 use quorate_core::{NodeId, Time};
 
 use super::Trace;
-use crate::detector::nanos;
+use crate::detector::{Beat, nanos};
 use crate::monitor::RUN_SHIFT;
-use crate::{Beat, Error, Monitor, Watcher};
+use crate::{Error, Monitor, Watcher};
 
 /// Keeps the last heartbeats that a monitor accepted.
 ///
@@ -91,7 +91,6 @@ impl Recorder {
     }
 }
 
-#[cfg_attr(docsrs, doc(cfg(feature = "trace")))]
 impl Watcher {
     /// Starts recording the peer's last `beats_max` heartbeats for replay, discarding any earlier recording.
     /// The limit is capped at [`Trace::RECORDED_MAX`], and each heartbeat uses 32 bytes. Save the result with

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use super::Trace;
-use crate::detector::nanos;
+use crate::Estimate;
+use crate::detector::{Detector, nanos};
+use crate::method::Method;
 use crate::quality::rate;
-use crate::{Detector, Estimate, Method};
 
 /// A detector's quality of service on a trace (Chen, Toueg and Aguilera 2002, section 2).
 #[derive(Clone, Copy, PartialEq, Debug)]

@@ -7,7 +7,7 @@ use quorate_core::{Outcome, Time};
 
 use super::Trace;
 use super::fields::{decode, fields, is_numeric, whole_number};
-use crate::Beat;
+use crate::detector::Beat;
 
 impl Trace {
     /// Formats the trace as text, at about 25 bytes per heartbeat.

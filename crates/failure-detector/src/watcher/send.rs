@@ -6,7 +6,9 @@ use quorate_core::Time;
 
 use super::{Peer, Watcher};
 use crate::detector::nanos;
-use crate::{Config, Heartbeat, Output, Place, Status};
+use crate::event::Output;
+use crate::heartbeat::{Heartbeat, Place};
+use crate::{Config, Status};
 
 impl Watcher {
     /// Whole intervals of the schedule up to this moment.

@@ -7,7 +7,7 @@ use quorate_harness::raft::client::Queryable;
 use quorate_harness::raft::state_machine::{Bytes, ResponseCodec, RestoreError, Typed};
 use quorate_harness::raft::{ApplyContext, StateMachine};
 use quorate_harness::{Harness, Rng};
-use quorate_transport::{Codec, SelfDescribing};
+use quorate_transport::codec::{Codec, SelfDescribing};
 use serde::{Deserialize, Serialize};
 
 pub(crate) const SYSTEM_CLOCK: u8 = 1;

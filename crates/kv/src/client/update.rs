@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_core::schema::Dropped;
 use quorate_core::{Backoff, Jitter, Rng, Schema};
 use quorate_raft::client::Consistency;
-use quorate_transport::{Codec, SelfDescribing};
+use quorate_transport::codec::{Codec, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};

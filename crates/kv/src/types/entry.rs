@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_core::schema::Dropped;
 use quorate_raft::state_machine::Schema;
-use quorate_transport::{Codec, CodecError, SelfDescribing};
+use quorate_transport::codec::{Codec, CodecError, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

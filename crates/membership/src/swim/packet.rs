@@ -98,7 +98,7 @@ type Reader<'a> = wire::Reader<&'a [u8], DecodeError>;
 
 impl Packet {
     /// The size limit of an encoded packet: 1 MiB. Only a full sync exceeds 2 KiB.
-    pub const LEN_MAX: usize = quorate_transport::BODY_MAX_LEAST;
+    pub const LEN_MAX: usize = quorate_transport::backend::BODY_MAX_LEAST;
 
     /// Encodes the packet.
     pub fn encode(&self) -> Bytes {

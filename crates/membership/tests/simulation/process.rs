@@ -6,7 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_membership::swim::{Input, Output, Packet, Swim};
 use quorate_membership::{Config, Event as Change, Member};
-use quorate_sim::{Action, Core, Event, Node, NodeId, Rng, Start, Time, Violation};
+use quorate_sim::node::{Core, Start};
+use quorate_sim::{Action, Event, Node, NodeId, Rng, Time, Violation};
 
 /// A bug that the simulation must catch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

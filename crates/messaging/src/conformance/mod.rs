@@ -7,17 +7,16 @@
 //!
 //! # #[tokio::main(flavor = "current_thread", start_paused = true)]
 //! # async fn main() -> Result<(), quorate_messaging::Error> {
-//! let failures = Suite::prepare_revision(Arc::new(Embedded::memory()), 4).await?.run().await;
+//! let failures = Suite::prepare(Arc::new(Embedded::memory())).await?.run().await;
 //! assert!(failures.is_empty(), "{failures:#?}");
 //! # Ok(())
 //! # }
 //! ```
 
+mod operations;
 mod queues;
-mod revision2;
-mod revision3;
-mod revision4;
 mod topics;
+mod waiting;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,47 +24,33 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::broker::Stats;
 use crate::error::{Error, Result};
-use crate::settings::within;
-use crate::{Broker, Consumer, Group, GroupConfig, Payload, Queue, Stats, Topic, TopicConfig};
+use crate::settings::{GroupConfig, TopicConfig};
+use crate::{Broker, Consumer, Group, Payload, Queue, Topic};
 
 /// The checks, with their topics created.
 pub struct Suite {
     broker: Arc<dyn Broker>,
-    revision: u32,
 }
 
 impl Suite {
-    /// Prepares [revision](Self::prepare_revision) 1, which needs only the required methods of [`Broker`].
+    /// Creates one topic for each check, on a broker that has none yet. A cluster may lose a server after
+    /// this.
     ///
     /// # Errors
     /// Those of [`Broker::create_topic`].
     pub async fn prepare(broker: Arc<dyn Broker>) -> Result<Self> {
-        Self::prepare_revision(broker, 1).await
-    }
-
-    /// Creates one topic for each check, on a broker that has none yet. A cluster may lose a server after
-    /// this.
-    ///
-    /// A revision gains no checks in later releases. Revision 2 adds those of the optional methods, of
-    /// restarts, and of messages that stay unacknowledged for long. Revision 3 adds that a delayed message
-    /// does not fill a topic. Revision 4 adds that messages which wait an hour for a retry do not count
-    /// towards `pending_max`.
-    ///
-    /// # Errors
-    /// [`Error::Invalid`] unless `revision` is 1 to 4, or those of [`Broker::create_topic`].
-    pub async fn prepare_revision(broker: Arc<dyn Broker>, revision: u32) -> Result<Self> {
-        within("revision", revision, 1..=4)?;
-        for check in checks(revision) {
+        for check in checks() {
             broker.create_topic(check.name, &check.config).await?;
         }
-        Ok(Self { broker, revision })
+        Ok(Self { broker })
     }
 
     /// Runs the checks concurrently, and returns the name and message of each that fails. They wait for about
     /// 15 seconds of Tokio time, which may be paused if the broker does no network I/O.
     pub async fn run(self) -> Vec<String> {
-        let results = checks(self.revision).map(|Check { name, config, run }| {
+        let results = checks().map(|Check { name, config, run }| {
             let task = tokio::spawn(timeout(
                 CHECK_TIMEOUT,
                 run(Fixture { broker: Arc::clone(&self.broker), name, config }),
@@ -101,12 +86,8 @@ macro_rules! check {
 }
 use check;
 
-fn checks(revision: u32) -> impl Iterator<Item = Check> {
-    let added = [revision2::checks(), revision3::checks(), revision4::checks()]
-        .into_iter()
-        .take(revision as usize - 1)
-        .flatten();
-    queues::checks().into_iter().chain(topics::checks()).chain(added)
+fn checks() -> impl Iterator<Item = Check> {
+    [queues::checks(), topics::checks(), operations::checks(), waiting::checks()].into_iter().flatten()
 }
 
 struct Fixture {

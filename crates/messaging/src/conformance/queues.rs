@@ -8,9 +8,10 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
 use super::{Check, Fixture, LEASE, SECOND, assert_idle, await_stats, check, is_full, take};
-use crate::Retention::UntilAcked;
 use crate::error::{Error, Result};
-use crate::{Failure, GroupConfig, Message, Order, Raw, TopicConfig};
+use crate::settings::Retention::UntilAcked;
+use crate::settings::{GroupConfig, Order, TopicConfig};
+use crate::{Failure, Message, Raw};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![

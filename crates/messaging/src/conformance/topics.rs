@@ -4,9 +4,10 @@ use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
 use super::{Check, Fixture, LEASE, SECOND, assert_idle, await_stats, check, is_full, take};
-use crate::Retention::Limits;
 use crate::error::{Error, Result};
-use crate::{GroupConfig, Message, Order, Overflow, Start, Topic, TopicConfig};
+use crate::settings::Retention::Limits;
+use crate::settings::{GroupConfig, Order, Overflow, Start, TopicConfig};
+use crate::{Message, Topic};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
@@ -48,11 +49,11 @@ async fn wildcards_select_subjects(fixture: Fixture) -> Result<()> {
 
 async fn groups_keep_their_position(fixture: Fixture) -> Result<()> {
     let topic = filled(&fixture, 4).await?;
-    assert_eq!(take(&mut topic.group("one").await?.consumer(), 2).await?, [1, 2]);
+    assert_eq!(take(&mut topic.attach_group("one").await?.consumer(), 2).await?, [1, 2]);
     let changed =
         GroupConfig { start: Start::Next, visibility_timeout: 60 * SECOND, ..GroupConfig::default() };
     assert_eq!(take(&mut topic.group_with("one", changed).await?.consumer(), 2).await?, [3, 4]);
-    assert_eq!(take(&mut topic.group("two").await?.consumer(), 4).await?, [1, 2, 3, 4]);
+    assert_eq!(take(&mut topic.attach_group("two").await?.consumer(), 4).await?, [1, 2, 3, 4]);
     Ok(())
 }
 
@@ -83,8 +84,8 @@ async fn groups_start_at_a_position(fixture: Fixture) -> Result<()> {
 
 async fn replay_reaches_only_its_group(fixture: Fixture) -> Result<()> {
     let topic = filled(&fixture, 1).await?;
-    let failing = topic.group("failing").await?;
-    let other = topic.group("other").await?;
+    let failing = topic.attach_group("failing").await?;
+    let other = topic.attach_group("other").await?;
     failing.consumer().receive().await?.dead_letter("injected").await?;
     let id = failing.dead_letters(0, 1).await?[0].id;
     assert!(other.dead_letters(0, 1).await?.is_empty());
@@ -98,8 +99,8 @@ async fn replay_reaches_only_its_group(fixture: Fixture) -> Result<()> {
 
 async fn slow_group_blocks_the_publisher(fixture: Fixture) -> Result<()> {
     let topic = filled(&fixture, 3).await?;
-    let fast = topic.group("fast").await?;
-    let slow = topic.group("slow").await?;
+    let fast = topic.attach_group("fast").await?;
+    let slow = topic.attach_group("slow").await?;
     assert_eq!(take(&mut fast.consumer(), 3).await?, [1, 2, 3]);
     assert!(is_full(&topic.publish(Message::new(4)).await));
     assert_eq!(take(&mut slow.consumer(), 1).await?, [1]);
@@ -112,8 +113,8 @@ async fn slow_group_blocks_the_publisher(fixture: Fixture) -> Result<()> {
 
 async fn slow_group_loses_the_oldest(fixture: Fixture) -> Result<()> {
     let topic = fixture.topic().await?;
-    let fast = topic.group("fast").await?;
-    let slow = topic.group("slow").await?;
+    let fast = topic.attach_group("fast").await?;
+    let slow = topic.attach_group("slow").await?;
     let mut consumer = fast.consumer();
     for body in 1..=8 {
         topic.publish(Message::new(body)).await?;
@@ -129,14 +130,14 @@ async fn retention_by_bytes(fixture: Fixture) -> Result<()> {
     for body in 1..=6 {
         topic.publish(Message::new(body).with_header("padding", "x".repeat(1000))).await?;
     }
-    let group = topic.group("late").await?;
+    let group = topic.attach_group("late").await?;
     assert_eq!(take(&mut group.consumer(), 3).await?, [4, 5, 6]);
     await_stats(&group, |stats| (stats.lag, stats.dropped) == (0, 0)).await
 }
 
 async fn retention_by_age(fixture: Fixture) -> Result<()> {
     let topic = fixture.topic().await?;
-    let group = topic.group("idle").await?;
+    let group = topic.attach_group("idle").await?;
     // A new group may have to elect its leader first.
     group.stats().await?;
     for body in 1..=2 {
@@ -152,7 +153,10 @@ async fn retention_by_age(fixture: Fixture) -> Result<()> {
 async fn bad_settings_are_typed_errors(fixture: Fixture) -> Result<()> {
     let topic = fixture.topic::<u32>().await?;
     for name in ["", "a.b", "a b", "*", "../a"] {
-        assert!(matches!(topic.group(name).await, Err(Error::Invalid { field: "group", .. })), "{name:?}");
+        assert!(
+            matches!(topic.attach_group(name).await, Err(Error::Invalid { field: "group", .. })),
+            "{name:?}"
+        );
         let result = fixture.broker.create_topic(name, &fixture.config).await;
         assert!(matches!(result, Err(Error::Invalid { field: "topic", .. })), "{name:?}");
     }
@@ -166,7 +170,7 @@ async fn bad_settings_are_typed_errors(fixture: Fixture) -> Result<()> {
     let result = topic.group_with("g", GroupConfig { deliveries_max: 0, ..GroupConfig::default() }).await;
     assert!(matches!(result, Err(Error::Invalid { field: "deliveries_max", .. })));
 
-    topic.group("g").await?;
+    topic.attach_group("g").await?;
     assert!(matches!(
         topic.group_with("g", with_filter("a")).await,
         Err(Error::Conflict { field: "filter", .. })
@@ -181,7 +185,7 @@ async fn bad_settings_are_typed_errors(fixture: Fixture) -> Result<()> {
 async fn deletion_ends_consumers(fixture: Fixture) -> Result<()> {
     let topic = filled(&fixture, 1).await?;
     for _ in 0..2 {
-        let group = topic.group("g").await?;
+        let group = topic.attach_group("g").await?;
         let mut consumer = group.consumer();
         consumer.receive().await?.dead_letter("injected").await?;
         await_stats(&group, |stats| stats.dead_letters == 1).await?;

@@ -7,7 +7,7 @@ use super::format::{Dead, Letter, decode, decode_message, encode, require_format
 use super::messages::Messages;
 use super::sparse::{Sparse, weight};
 use super::store::{Reader, Store};
-use crate::DeadLetter;
+use crate::broker::DeadLetter;
 use crate::error::{Error, Result};
 
 /// A group's dead-letter queue. No stored letter's ID exceeds the index of its record, so no such ID is used

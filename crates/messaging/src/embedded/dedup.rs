@@ -5,8 +5,8 @@ use std::sync::Arc;
 use super::format::{Id, decode, encode};
 use super::millis;
 use super::store::{Reader, Store};
-use crate::TopicConfig;
 use crate::error::Result;
+use crate::settings::TopicConfig;
 
 /// The IDs that a topic has stored recently.
 ///

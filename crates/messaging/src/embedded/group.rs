@@ -9,9 +9,10 @@ use super::messages::Messages;
 use super::millis;
 use super::pending::{Grant, Item, Pending};
 use super::store::{Reader, Store};
-use crate::broker::{Lease, Settlement};
+use crate::Message;
+use crate::broker::{DeadLetter, Lease, Settlement, Stats};
 use crate::error::{Error, Result};
-use crate::{DeadLetter, GroupConfig, Message, Order, Stats};
+use crate::settings::{GroupConfig, Order};
 
 /// A consumer group. It keeps only counters for the messages that it has not read yet.
 pub(super) struct GroupState {

@@ -34,10 +34,13 @@ use self::group::Receipt;
 pub use self::salvage::{Loss, SalvageReport};
 use self::state::State;
 use self::store::MemoryStore;
-use crate::broker::{Availability, Due, Lease, Resolution, Session, Settlement};
+use crate::broker::{
+    Availability, DeadLetter, Due, Lease, Published, Resolution, Session, Settlement, Stats,
+};
 use crate::error::{Error, Result};
 use crate::handle::{BrokerEvent, BrokerStatus};
-use crate::{Broker, DeadLetter, GroupConfig, Message, Published, Stats, TopicConfig, handover};
+use crate::settings::{GroupConfig, TopicConfig};
+use crate::{Broker, Message, handover};
 
 /// A [`Broker`] inside this process, in memory or on a write-ahead log. Clones share it.
 ///

@@ -5,7 +5,8 @@ use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
-use quorate_wal::{Config, Directory, Disk, Log, Salvage};
+use quorate_wal::disk::{Directory, Disk};
+use quorate_wal::{Config, Log, Salvage};
 
 use super::Embedded;
 use super::format::{
@@ -16,9 +17,10 @@ use super::journal::{ENTRIES_MAX, Journal};
 use super::state::{FOREIGN, define_group};
 use super::store::Store;
 use super::wal::WalStore;
+use crate::Message;
 use crate::error::{Error, Result, ensure};
+use crate::settings::{GroupConfig, Retention, TopicConfig};
 use crate::stored::StoredTopic;
-use crate::{GroupConfig, Message, Retention, TopicConfig};
 
 /// What [`Embedded::salvage`] found.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -12,11 +12,12 @@ use super::messages::Messages;
 use super::store::{Reader, Store};
 use super::topic::TopicState;
 use super::topics::Topics;
-use crate::broker::{Due, Lease, Resolution, Settlement};
+use crate::Message;
+use crate::broker::{DeadLetter, Due, Lease, Published, Resolution, Settlement, Stats};
 use crate::error::{Error, Result, topic_label};
+use crate::settings::{GroupConfig, Retention, Start, TopicConfig};
 use crate::stored::{StoredGroup, StoredTopic};
 use crate::subject::check_name;
-use crate::{DeadLetter, GroupConfig, Message, Published, Retention, Start, Stats, TopicConfig};
 
 /// The broker's state machine. It has no clock or task, and stages its changes in the store.
 pub(super) struct State {

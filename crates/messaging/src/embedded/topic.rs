@@ -10,9 +10,10 @@ use super::messages::Messages;
 use super::millis;
 use super::sparse::weight;
 use super::store::{Reader, Store};
-use crate::broker::Due;
+use crate::Message;
+use crate::broker::{Due, Published};
 use crate::error::{Error, Result, group_label, topic_label};
-use crate::{Message, Overflow, Published, Retention, TopicConfig};
+use crate::settings::{Overflow, Retention, TopicConfig};
 
 /// A topic and its groups. Messages stay in the store.
 pub(super) struct TopicState {

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 use quorate_core::Outcome;
-use quorate_wal::{Config, Disk, Log};
+use quorate_wal::disk::Disk;
+use quorate_wal::{Config, Log};
 
 use super::engine::Engine;
 use super::format::RELOCATED;

@@ -13,7 +13,8 @@ use super::{SETTINGS_LIFE, lock};
 use crate::error::Result;
 use crate::internal::in_abortable_task;
 use crate::nats::api::{Failure, StreamInfo};
-use crate::{Message, Outcome, Overflow, TopicConfig};
+use crate::settings::{Overflow, TopicConfig};
+use crate::{Message, Outcome};
 
 #[derive(Debug, Default)]
 pub(super) struct Admission {

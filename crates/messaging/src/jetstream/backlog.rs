@@ -11,10 +11,11 @@ use super::group::RemoteGroup;
 use super::session::RemoteSession;
 use super::unacknowledged::Unacknowledged;
 use super::wall_clock;
+use crate::Message;
 use crate::broker::{Session, Settlement};
 use crate::error::Result;
 use crate::nats::api::ConsumerInfo;
-use crate::{Message, Retention};
+use crate::settings::Retention;
 
 pub(super) async fn list(group: &RemoteGroup, after: u64, max: usize) -> Result<Vec<Message>> {
     let consumers = group.consumers().await?;

@@ -8,10 +8,11 @@ use serde_json::{Value, json};
 
 use super::format;
 use super::topic::{KEY_LANES, RemoteTopic};
+use crate::Outcome;
 use crate::error::{Error, Result, group_label};
 use crate::nats::api::{Cause, ConsumerInfo, Failure, Retry, found};
+use crate::settings::{GroupConfig, Order, Start};
 use crate::stored::StoredGroup;
-use crate::{GroupConfig, Order, Outcome, Start};
 
 /// What a consumer stores.
 #[derive(Clone, PartialEq, Debug)]

@@ -5,10 +5,10 @@ use async_nats::jetstream::message::StreamMessage;
 use super::admission::usable_bytes;
 use super::format::{self, ATTEMPT, DUE, REASON, SEQUENCE, SUBJECT, TIME, escape};
 use super::group::RemoteGroup;
-use crate::broker::Resolution;
+use crate::Message;
+use crate::broker::{DeadLetter, Resolution};
 use crate::error::Result;
 use crate::nats::api::{Retry, Select};
-use crate::{DeadLetter, Message};
 
 /// A group's dead-letter queue: one subject of the topic's side stream.
 pub(super) struct DeadLetters<'a>(pub(super) &'a RemoteGroup);

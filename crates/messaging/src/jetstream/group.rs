@@ -14,10 +14,11 @@ use super::dead_letters::DeadLetters;
 use super::format::{self, Receipt};
 use super::topic::RemoteTopic;
 use super::{Existing, SETTINGS_LIFE, lock, refused};
+use crate::broker::Stats;
 use crate::error::{Error, Result};
 use crate::nats::api::{ConsumerInfo, Retry, Select, StreamInfo, found};
+use crate::settings::{GroupConfig, Overflow, Retention, Start, TopicConfig};
 use crate::subject::check_name;
-use crate::{GroupConfig, Overflow, Retention, Start, Stats, TopicConfig};
 
 /// A consumer group: one pull consumer, or one for each lane if it is ordered.
 pub(super) struct RemoteGroup {

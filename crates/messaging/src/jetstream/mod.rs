@@ -28,13 +28,13 @@ use self::handle::Lifecycle;
 pub use self::handle::{JetStreamEvent, JetStreamStatus};
 use self::session::RemoteSession;
 use self::topic::RemoteTopic;
-use crate::broker::{Availability, Due, Resolution, Session};
+use crate::broker::{Availability, DeadLetter, Due, Published, Resolution, Session, Stats};
 use crate::error::{BoxError, Error, Result, ensure, topic_label};
 use crate::nats::Connection;
 use crate::nats::api::Api;
-use crate::settings::{OutOfRange, in_range};
+use crate::settings::{GroupConfig, OutOfRange, TopicConfig, in_range};
 use crate::subject::{NAME_RULE, check_name};
-use crate::{Broker, DeadLetter, GroupConfig, Message, Published, Stats, TopicConfig};
+use crate::{Broker, Message};
 
 /// A [`Broker`] on NATS JetStream 2.9 or later, which many processes can share. Clones share a connection.
 ///
@@ -130,15 +130,6 @@ impl JetStream {
     /// As [`Connection::connect`].
     pub async fn connect(urls: &str) -> Result<Self> {
         Self::with_connection(Connection::connect(urls).await?, JetStreamConfig::default())
-    }
-
-    /// Uses a connected client of async-nats 0.46.
-    ///
-    /// Superseded by [`with_connection`](Self::with_connection), which takes the same client, one of 0.53 or
-    /// a [`Connection`].
-    #[deprecated(since = "TBD", note = "use `with_connection`")]
-    pub fn with_client(client: async_nats::Client, config: JetStreamConfig) -> Result<Self> {
-        Self::with_connection(client, config)
     }
 
     /// Uses a [`Connection`] or a connected async-nats client, for example one with TLS or a domain.

@@ -9,9 +9,9 @@ use serde_json::json;
 use super::admission::has_room;
 use super::topic::RemoteTopic;
 use super::unacknowledged::Unacknowledged;
-use crate::Retention;
 use crate::error::Result;
 use crate::nats::api::{ConsumerInfo, Select};
+use crate::settings::Retention;
 
 /// Removes some of the oldest messages if every group has acknowledged them. Returns whether a publish may
 /// now succeed.

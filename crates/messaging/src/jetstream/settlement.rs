@@ -7,8 +7,7 @@ use super::dead_letters::DeadLetters;
 use super::format::Receipt;
 use super::group::{RemoteGroup, Waiting};
 use super::{refused, wall_clock};
-use crate::DeadLetter;
-use crate::broker::{Lease, Settlement};
+use crate::broker::{DeadLetter, Lease, Settlement};
 use crate::error::{Error, Result};
 
 pub(super) async fn settle(group: &RemoteGroup, lease: &Lease, settlement: Settlement) -> Result<()> {

@@ -14,10 +14,12 @@ use super::admission::{Admission, with_margin};
 use super::group::Cached;
 use super::retention::remove_acknowledged;
 use super::{Existing, JetStreamConfig, format, refused};
+use crate::broker::Published;
 use crate::error::{Error, Result, topic_label};
 use crate::nats::api::{Api, Failure, Retry, Select, Stored, StreamConfig, StreamInfo, Updates, found};
+use crate::settings::{Overflow, Retention, TopicConfig};
 use crate::stored::StoredTopic;
-use crate::{Message, Outcome, Overflow, Published, Retention, TopicConfig};
+use crate::{Message, Outcome};
 
 /// A topic: one stream of messages, and a side stream for its groups' dead letters and counters.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! A client that is replaced when its server goes silent.
 //!
-//! async-nats 0.46 sends no pings while it has other things to send, and waits without a limit for the
+//! async-nats sends no pings while it has other things to send, and waits without a limit for the
 //! greeting of a server that is frozen. So a new client has to take over.
 
 use std::sync::Arc;
@@ -110,8 +110,8 @@ impl Link for Failover {
         self.0.borrow().server()
     }
 
-    fn client(&self) -> Option<Client> {
-        Some(Client::clone(&self.current()))
+    fn client(&self) -> Client {
+        Client::clone(&self.current())
     }
 }
 

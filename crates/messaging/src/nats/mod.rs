@@ -14,9 +14,6 @@ use std::time::Duration;
 #[doc(no_inline)]
 pub use async_nats;
 use async_nats::{Client, ConnectErrorKind, ConnectOptions, Event, ServerAddr, ServerError};
-#[cfg(feature = "async-nats-053")]
-#[doc(no_inline)]
-pub use async_nats_053;
 use percent_encoding::percent_decode_str;
 use tokio::time::{Instant, timeout};
 
@@ -28,8 +25,8 @@ use crate::subject::check_name;
 
 /// A connection to NATS, and the JetStream domain to use. Clones share it.
 ///
-/// It also converts from a client of [`async_nats`] 0.46 or, with the feature `async-nats-053`, of 0.53. Such
-/// a client keeps the server's errors to itself, so a missing permission then shows as a timeout.
+/// It also converts from your own client of [`async_nats`] 0.53. Such a client keeps the server's errors to
+/// itself, so a missing permission then shows as a timeout.
 ///
 /// ```no_run
 /// use quorate_messaging::nats::Connection;
@@ -85,9 +82,9 @@ impl Connection {
         check_name("domain", domain).map(|()| Self { domain: Some(domain.to_owned()), ..self })
     }
 
-    /// The client, for other uses of NATS. It is `None` if the connection was made from another version's.
-    /// [`connect`](Self::connect) replaces a client whose server goes silent, so ask again for each use.
-    pub fn client(&self) -> Option<async_nats::Client> {
+    /// The client, for other uses of NATS. [`connect`](Self::connect) replaces a client whose server goes
+    /// silent, so ask again for each use.
+    pub fn client(&self) -> Client {
         self.link.client()
     }
 
@@ -109,6 +106,12 @@ impl Connection {
                 violations.iter().find(|text| text.contains(&replies)).cloned()
             }
         }
+    }
+}
+
+impl From<Client> for Connection {
+    fn from(client: Client) -> Self {
+        Self::new(client)
     }
 }
 

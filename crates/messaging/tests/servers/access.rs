@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use quorate_messaging::nats::Connection;
-use quorate_messaging::{Error, GroupConfig, JetStream, Message, Queue, Raw, TopicConfig};
+use quorate_messaging::settings::{GroupConfig, TopicConfig};
+use quorate_messaging::{Error, JetStream, Message, Queue, Raw};
 use quorate_test_support::nats::NatsCluster;
 use quorate_test_support::port::Port;
 
@@ -102,10 +103,9 @@ async fn a_leaf_node_reaches_the_domain_of_its_hub() {
     }
 }
 
-#[cfg(feature = "async-nats-053")]
 #[tokio::test]
 #[ignore = "needs nats-server"]
-async fn a_client_of_async_nats_053_works() {
+async fn a_callers_own_client_works() {
     let cluster = NatsCluster::start(1).await;
-    round_trip(quorate_messaging::nats::async_nats_053::connect(cluster.urls()).await.unwrap()).await;
+    round_trip(quorate_messaging::nats::async_nats::connect(cluster.urls()).await.unwrap()).await;
 }

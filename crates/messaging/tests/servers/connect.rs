@@ -3,7 +3,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_messaging::{JetStream, JetStreamConfig};
+use quorate_messaging::JetStream;
+use quorate_messaging::settings::JetStreamConfig;
 use quorate_test_support::nats::NatsCluster;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -33,7 +34,7 @@ impl Connect for NatsCluster {
     }
 
     async fn broker_at(&self, server: usize, config: JetStreamConfig) -> Arc<JetStream> {
-        Arc::new(JetStream::with_client(self.client(server).await, config).unwrap())
+        Arc::new(JetStream::with_connection(self.client(server).await, config).unwrap())
     }
 
     async fn proxy(&self, delay: Duration) -> Proxy {

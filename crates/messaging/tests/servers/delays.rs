@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use quorate_messaging::{Group, GroupConfig, Message, Queue, Topic, TopicConfig};
+use quorate_messaging::settings::{GroupConfig, TopicConfig};
+use quorate_messaging::{Group, Message, Queue, Topic};
 use quorate_test_support::nats::NatsCluster;
 use tokio::time::{sleep, timeout};
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 use futures_util::{FutureExt, StreamExt};
 use quorate_messaging::handle::{Handle, JetStreamEvent, RunningWorker, Stop, WorkerEvent};
 use quorate_messaging::nats::Connection;
-use quorate_messaging::{Error, JetStream, JetStreamConfig, Queue};
+use quorate_messaging::settings::JetStreamConfig;
+use quorate_messaging::{Error, JetStream, Queue};
 use quorate_test_support::nats::NatsCluster;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -64,7 +65,7 @@ async fn a_shutdown_refuses_new_calls_and_leaves_a_shared_connection_open() {
     let connection = Connection::connect(&cluster.urls()).await.unwrap();
     let [broker, other] =
         [(); 2].map(|()| JetStream::with_connection(connection.clone(), patient()).unwrap());
-    let queue = Queue::open(Arc::new(broker.clone()), "jobs").await.unwrap();
+    let queue = Queue::attach(Arc::new(broker.clone()), "jobs").await.unwrap();
     queue.send(1).await.unwrap();
     let mut consumer = queue.consumer();
     let delivery = soon(consumer.receive()).await.unwrap();
@@ -82,7 +83,7 @@ async fn a_shutdown_refuses_new_calls_and_leaves_a_shared_connection_open() {
 async fn a_drained_client_stops_the_broker() {
     let cluster = NatsCluster::start(1).await;
     let client = cluster.client(0).await;
-    let broker = JetStream::with_client(client.clone(), patient()).unwrap();
+    let broker = JetStream::with_connection(client.clone(), patient()).unwrap();
     assert_eq!(broker.health(), Ok(()));
     client.drain().await.unwrap();
     assert!(matches!(stop_error(&broker).await, Some(Error::Closed)));
@@ -93,7 +94,7 @@ async fn a_drained_client_stops_the_broker() {
 async fn idle_worker(cluster: &NatsCluster) -> RunningWorker {
     let mut config = JetStreamConfig::default();
     config.retry_timeout = Duration::from_secs(3600);
-    let queue = soon(Queue::<u8>::open(cluster.broker_at(0, config).await, "jobs")).await.unwrap();
+    let queue = soon(Queue::<u8>::attach(cluster.broker_at(0, config).await, "jobs")).await.unwrap();
     let worker = queue.worker().start(|_| async { Ok(()) }).unwrap();
     until_healthy(&worker, true).await;
     worker

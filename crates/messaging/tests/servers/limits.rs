@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use quorate_messaging::{Error, GroupConfig, Message, Order, Queue, Raw, Topic, TopicConfig};
+use quorate_messaging::settings::{GroupConfig, Order, TopicConfig};
+use quorate_messaging::{Error, Message, Queue, Raw, Topic};
 use quorate_test_support::nats::NatsCluster;
 use tokio::time::{sleep, timeout};
 
@@ -117,7 +118,7 @@ async fn concurrent_publishers_make_room_once() {
     let published = join_all((640..672).map(|body| topic.publish(Message::new(body)))).await;
     assert!(published.iter().all(Result::is_ok), "{published:?}");
     // One removal takes a sixteenth.
-    let mut consumer = topic.group("late").await.unwrap().consumer();
+    let mut consumer = topic.attach_group("late").await.unwrap().consumer();
     assert_eq!(soon(consumer.receive()).await.unwrap().body, 40);
 }
 

@@ -16,9 +16,8 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use quorate_messaging::conformance::Suite;
 use quorate_messaging::nats::Connection;
-use quorate_messaging::{
-    Error, GroupConfig, JetStream, JetStreamConfig, Message, Order, Queue, Topic, TopicConfig,
-};
+use quorate_messaging::settings::{GroupConfig, JetStreamConfig, Order, TopicConfig};
+use quorate_messaging::{Error, JetStream, Message, Queue, Topic};
 use quorate_test_support::nats::NatsCluster;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -41,8 +40,7 @@ async fn soon<T>(future: impl Future<Output = T>) -> T {
 #[ignore = "needs nats-server"]
 async fn single_server_conforms() {
     let cluster = NatsCluster::start(1).await;
-    let failures =
-        Suite::prepare_revision(cluster.broker_at(0, patient()).await, 4).await.unwrap().run().await;
+    let failures = Suite::prepare(cluster.broker_at(0, patient()).await).await.unwrap().run().await;
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
@@ -50,7 +48,7 @@ async fn single_server_conforms() {
 #[ignore = "needs nats-server"]
 async fn cluster_conforms_with_a_server_killed() {
     let mut cluster = NatsCluster::start(3).await;
-    let suite = Suite::prepare_revision(cluster.broker_at(1, patient()).await, 4).await.unwrap();
+    let suite = Suite::prepare(cluster.broker_at(1, patient()).await).await.unwrap();
     cluster.kill(1);
     // The checks count deliveries and publish without IDs, so they cannot run through an election.
     cluster.await_failover(1).await;
@@ -110,7 +108,7 @@ async fn a_client_leaves_a_frozen_server() {
     queue.send(1).await.unwrap();
     soon(consumer.receive()).await.unwrap().ack().await.unwrap();
 
-    cluster.freeze(connection.client().unwrap().server_info().server_name[1..].parse().unwrap());
+    cluster.freeze(connection.client().server_info().server_name[1..].parse().unwrap());
     queue.publish(Message::new(2).with_id("2")).await.unwrap();
     // The frozen server may have had the only record of the first acknowledgement.
     while soon(consumer.receive()).await.unwrap().body != 2 {}
@@ -122,7 +120,7 @@ async fn dead_server_is_unavailable() {
     let mut cluster = NatsCluster::start(1).await;
     let mut config = JetStreamConfig::default();
     (config.request_timeout, config.retry_timeout) = (Duration::from_millis(500), Duration::from_secs(1));
-    let queue = Queue::open(cluster.broker_at(0, config).await, "jobs").await.unwrap();
+    let queue = Queue::attach(cluster.broker_at(0, config).await, "jobs").await.unwrap();
     let mut consumer = queue.consumer();
     queue.send(1).await.unwrap();
     let delivery = consumer.receive().await.unwrap();
@@ -139,9 +137,9 @@ async fn foreign_streams_are_left_alone_and_foreign_messages_arrive() {
     let cluster = NatsCluster::start(1).await;
     let broker = cluster.broker().await;
     cluster.api("STREAM.CREATE.quorate~theirs", r#"{"name":"quorate~theirs"}"#).await;
-    assert!(matches!(Topic::<u32>::open(broker.clone(), "theirs").await, Err(Error::Refused(_))));
+    assert!(matches!(Topic::<u32>::attach(broker.clone(), "theirs").await, Err(Error::Refused(_))));
 
-    let queue = Queue::<u32>::open(broker, "jobs").await.unwrap();
+    let queue = Queue::<u32>::attach(broker, "jobs").await.unwrap();
     let mut headers = async_nats::HeaderMap::new();
     headers.insert("Quorate-Key", "%ff%");
     headers.insert("Quorate-Headers", "&=&a");
@@ -154,7 +152,7 @@ async fn foreign_streams_are_left_alone_and_foreign_messages_arrive() {
 async fn slow_link_repeats_nothing() {
     let cluster = NatsCluster::start(1).await;
     let proxy = cluster.proxy(Duration::from_millis(100)).await;
-    let queue = Queue::open(Arc::new(JetStream::connect(&proxy.url).await.unwrap()), "jobs").await.unwrap();
+    let queue = Queue::attach(Arc::new(JetStream::connect(&proxy.url).await.unwrap()), "jobs").await.unwrap();
     join_all((0..20).map(|body| queue.send(body))).await;
     let deliveries = queue.consumer().prefetch(20).take(20).map(|delivery| async {
         let delivery = delivery.unwrap();

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
-use quorate_messaging::{Failure, GroupConfig, JetStream, Message, Order, Queue, Raw, TopicConfig};
+use quorate_messaging::settings::{GroupConfig, Order, TopicConfig};
+use quorate_messaging::{Failure, JetStream, Message, Queue, Raw};
 use quorate_test_support::nats::NatsCluster;
 use tokio::sync::{Barrier, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -135,10 +136,10 @@ async fn a_cut_off_worker_stops_its_handler_and_shuts_down_in_time() {
 async fn idle_consumers_send_no_requests() {
     let cluster = NatsCluster::start(1).await;
     let client = cluster.client(0).await;
-    let broker = Arc::new(JetStream::with_client(client.clone(), patient()).unwrap());
+    let broker = Arc::new(JetStream::with_connection(client.clone(), patient()).unwrap());
     let names = Vec::from_iter((0..40).map(|index| index.to_string()));
     let queues =
-        try_join_all(names.iter().map(|name| Queue::<u32>::open(broker.clone(), name))).await.unwrap();
+        try_join_all(names.iter().map(|name| Queue::<u32>::attach(broker.clone(), name))).await.unwrap();
     let consumers = join_all(queues.iter().map(async |queue| {
         queue.consumer().receive().await.unwrap().ack().await.unwrap();
     }));

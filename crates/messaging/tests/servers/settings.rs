@@ -4,7 +4,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all, maybe_done, try_join, try_join_all};
-use quorate_messaging::{Broker, GroupConfig, JetStream, Message, Order, Queue, TopicConfig};
+use quorate_messaging::settings::{GroupConfig, Order, TopicConfig};
+use quorate_messaging::{Broker, JetStream, Message, Queue};
 use quorate_test_support::nats::NatsCluster;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
@@ -80,7 +81,7 @@ async fn an_owner_and_producers_can_create_queues_at_once() {
 async fn proxied(cluster: &NatsCluster) -> (Proxy, JetStream) {
     let proxy = cluster.proxy(Duration::ZERO).await;
     let client = async_nats::connect(&proxy.url).await.unwrap();
-    (proxy, JetStream::with_client(client, patient()).unwrap())
+    (proxy, JetStream::with_connection(client, patient()).unwrap())
 }
 
 #[tokio::test]

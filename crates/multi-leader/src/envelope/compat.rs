@@ -163,7 +163,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{Place, Scope};
+    use crate::Scope;
+    use crate::protocol::Place;
 
     fn vector(counts: impl IntoIterator<Item = (u128, u64)>) -> VersionVector {
         VersionVector::from_counts(counts.into_iter().map(|(actor, count)| (StoreId::new(actor), count)))

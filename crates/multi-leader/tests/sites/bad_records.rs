@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_multi_leader::{Config, Conflicts, Event, Node};
+use quorate_multi_leader::protocol::Node;
+use quorate_multi_leader::{Config, Conflicts, Event};
 use quorate_sim::Violation;
 use quorate_storage::Storage;
 
@@ -107,7 +108,7 @@ async fn siblings_that_exceed_a_message_delay_only_their_key() {
         for (byte, site) in (0..).zip(&sites) {
             site.put("large", vec![byte; 900_000]).await.unwrap();
         }
-        network.mend_all();
+        network.heal_all();
         tokio::time::sleep(PAUSE).await;
         for (number, site) in sites.iter().enumerate() {
             site.put(number.to_string(), "later").await.unwrap();

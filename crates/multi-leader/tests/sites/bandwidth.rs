@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use quorate_core::{NodeId, StoreId};
-use quorate_multi_leader::{Config, Conflicts, Event, Message};
+use quorate_multi_leader::protocol::Message;
+use quorate_multi_leader::{Config, Conflicts, Event};
 use quorate_sim::Violation;
 use quorate_storage::SimulatedStorage;
 
@@ -76,7 +77,7 @@ fn a_large_reply_that_is_lost_is_sent_again() {
         let cut = isolate(&mut world, 1);
         put_large(&mut world, 0);
         run_for(&mut world, Duration::from_millis(100))?;
-        world.mend(cut);
+        world.heal_fault(cut);
         world.demand("it arrives", Duration::from_secs(2), |world| stored(world, 2) == 1)
     });
 }

@@ -9,10 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_clocks::VersionVector;
 use quorate_core::Rng;
-use quorate_multi_leader::{
-    Config, Conflicts, Context, Error, Event, Message, Node, Reply, Request, Scope, Seen,
-};
-use quorate_sim::{ClockPromise, DiskPromise, Faults, Promise, Run, Seeds, Swarm, Violation};
+use quorate_multi_leader::protocol::{Message, Node, Reply, Request};
+use quorate_multi_leader::{Config, Conflicts, Context, Error, Event, Scope, Seen};
+use quorate_sim::faults::{ClockPromise, DiskPromise};
+use quorate_sim::{Faults, Promise, Run, Seeds, Swarm, Violation};
 
 use self::extremes::Extremes;
 use super::host::{Hardware, ask, merge_with, run_for, site};

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use quorate_core::{NodeId, StoreId};
-use quorate_multi_leader::{Conflicts, Context, Error, Event, Request, Scope};
+use quorate_multi_leader::protocol::Request;
+use quorate_multi_leader::{Conflicts, Context, Error, Event, Scope};
 use quorate_sim::Violation;
 use quorate_storage::{SimulatedStorage, Storage};
 
@@ -52,7 +53,7 @@ fn a_record_shrinks_at_a_receiver_that_has_missed_many_restarts() {
         run_for(&mut world, PAUSE)?;
         let cut = isolate(&mut world, 1);
         restart_and_write(&mut world, &["key"])?;
-        world.mend(cut);
+        world.heal_fault(cut);
         assert_eq!(converge(&mut world, &book, 2)?[&b"key"[..]].values, ["2"]);
         assert_bounded(&mut world, 2)
     });
@@ -73,10 +74,10 @@ fn pruning_while_a_site_is_away_revives_and_loses_nothing() {
             ask(&mut world, 4, put("contended", "3"));
             restart_and_write(&mut world, &keys)?;
             ask(&mut world, 1, delete("deleted"));
-            world.mend(behind);
+            world.heal_fault(behind);
             run_for(&mut world, PAUSE)?;
             assert_bounded(&mut world, 3)?;
-            world.mend(away);
+            world.heal_fault(away);
             let mut view = converge(&mut world, &book, 4)?;
             view.values_mut().for_each(|seen| seen.values.sort());
             assert_eq!(view[&b"replaced"[..]].values, ["2"]);
@@ -106,7 +107,7 @@ fn a_context_stays_long_while_a_version_that_it_replaces_is_in_flight() {
         world.start(NodeId::new(2))?;
         run_for(&mut world, PAUSE)?;
         assert!(largest(&site(&world, 2).storage) > BYTES_MAX);
-        world.mend(cut);
+        world.heal_fault(cut);
         assert_eq!(converge(&mut world, &book, 2)?[&b"key"[..]].values, ["3"]);
         assert_bounded(&mut world, 2)
     });
@@ -168,7 +169,7 @@ async fn the_context_of_a_pruned_record_replaces_its_earlier_values_at_another_s
     }
     two.put_over("key", "new", &one.read("key").await.unwrap()).await.unwrap();
     assert_eq!(two.read("key").await.unwrap().values, ["new"]);
-    network.mend_all();
+    network.heal_all();
     tokio::time::sleep(4 * PAUSE).await;
     for (site, disk) in [one, two].iter().zip(&disks) {
         assert_eq!(site.read("key").await.unwrap().values, ["new"]);

@@ -4,7 +4,8 @@
 use bytes::{BufMut, Bytes};
 use quorate_clocks::VersionVector;
 use quorate_core::{BootId, Core, StoreId, Time};
-use quorate_multi_leader::{Config, Error, Event, Input, Node, Output, Recovered, Scope};
+use quorate_multi_leader::protocol::{Input, Node, Output, Recovered};
+use quorate_multi_leader::{Config, Error, Event, Scope};
 use quorate_storage::io::Work;
 use quorate_storage::{SimulatedStorage, StateName, Storage, Write};
 

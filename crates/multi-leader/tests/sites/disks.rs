@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, StoreId, Time};
-use quorate_multi_leader::{Config, Error, Event, Input, Node, Output, Recovered, Reply, Request, RequestId};
+use quorate_multi_leader::protocol::{Input, Node, Output, Recovered, Reply, Request, RequestId};
+use quorate_multi_leader::{Config, Error, Event};
 use quorate_storage::error::ConfigError;
 use quorate_storage::{Key, KeyspaceId, SimulatedStorage, StateName, Storage, Write};
 use xxhash_rust::xxh3::xxh3_64_with_seed;

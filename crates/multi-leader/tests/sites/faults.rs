@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_multi_leader::{Config, Conflicts, Error, Event, Request};
+use quorate_multi_leader::protocol::Request;
+use quorate_multi_leader::{Config, Conflicts, Error, Event};
 use quorate_storage::{KeyspaceId, Storage};
 
 use super::host::{ask, run_for};

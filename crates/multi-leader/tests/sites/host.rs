@@ -8,8 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Rng, Time};
-use quorate_multi_leader::{Config, Message, Node, Request, wire};
-use quorate_sim::{Action, DiskPromise, Event, Start, Violation};
+use quorate_multi_leader::protocol::{Message, Node, Request};
+use quorate_multi_leader::{Config, wire};
+use quorate_sim::faults::DiskPromise;
+use quorate_sim::node::Start;
+use quorate_sim::{Action, Event, Violation};
 use quorate_storage::SimulatedStorage;
 
 use super::Sites;

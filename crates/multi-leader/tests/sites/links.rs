@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_multi_leader::{Config, Conflicts, Event, Message, Node, Scope, Seen, change_conflicts, wire};
+use quorate_multi_leader::protocol::{Message, Node};
+use quorate_multi_leader::{Config, Conflicts, Event, Scope, Seen, change_conflicts, wire};
 
 use super::host::{ask, run_for, site};
 use super::{Sites, Topology, converge, delete, put, seeds, sites, stored, view};

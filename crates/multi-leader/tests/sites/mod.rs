@@ -25,10 +25,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
-use quorate_multi_leader::{
-    Config, Error, Event, Input, Message, Node, Output, Recovered, Reply, Request, RequestId, Seen, wire,
-};
-use quorate_sim::{Partition, PartitionKind, Run, Seeds, Violation, World};
+use quorate_multi_leader::protocol::{Input, Message, Node, Output, Recovered, Reply, Request, RequestId};
+use quorate_multi_leader::{Config, Error, Event, Seen, wire};
+use quorate_sim::links::{Partition, PartitionKind};
+use quorate_sim::{Run, Seeds, Violation, World};
 use quorate_storage::{Key, KeyspaceId, SimulatedStorage, Storage, Write};
 
 use self::host::{SiteHost, ask, run_for};

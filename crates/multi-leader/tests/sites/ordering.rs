@@ -37,7 +37,7 @@ fn a_delete_beats_an_earlier_put_that_arrives_after_many_more_deletes() {
             ask(&mut world, 1, delete(key));
             run_for(&mut world, PAUSE)?;
         }
-        world.mend(cut);
+        world.heal_fault(cut);
         assert_eq!(values(&mut world, &book, count)?, "other=kept");
         run_for(&mut world, PAUSE)?;
         assert!((1..=count).all(|site| stored(&world, site) == 1), "then the tombstones are evicted");
@@ -64,7 +64,7 @@ fn a_wrong_clock_hides_no_later_write() {
         }
         ask(&mut world, later, put("key", "later"));
         run_for(&mut world, PAUSE)?;
-        world.mend(cut);
+        world.heal_fault(cut);
         assert_eq!(values(&mut world, &book, 3)?, "key=later");
         Ok(())
     });
@@ -81,7 +81,7 @@ fn a_later_write_wins_though_its_own_clock_is_wrong() {
             run_for(&mut world, PAUSE)?;
             ask(&mut world, site, put("key", value));
         }
-        world.mend(cut);
+        world.heal_fault(cut);
         assert_eq!(values(&mut world, &book, 2)?, "key=later");
         Ok(())
     });
@@ -112,7 +112,7 @@ fn writes_after_a_timestamp_from_the_future_are_ordered_by_their_own_time() {
         (0..3).for_each(|_| _ = ask(&mut world, 3 - later, put("key", "earlier")));
         run_for(&mut world, PAUSE)?;
         ask(&mut world, later, put("key", "later"));
-        world.mend(cut);
+        world.heal_fault(cut);
         assert_eq!(values(&mut world, &book, 2)?, "key=later");
         Ok(())
     });

@@ -30,7 +30,7 @@ async fn a_site_is_not_removed_before_its_last_write_has_arrived() {
     network.isolate(NodeId::new(2));
     leaves.put("last", "1").await.unwrap();
     assert!(matches!(stays.catch_up_with(2, TIMEOUT).await, Err(Error::Behind { .. })));
-    network.mend_all();
+    network.heal_all();
     stays.catch_up_with(2, TIMEOUT).await.unwrap();
     leaves.shutdown().await;
     assert_eq!(stays.get("last").await, Ok(Some("1".into())));
@@ -51,7 +51,7 @@ async fn new_sites_are_ready_once_they_have_caught_up_along_the_links() {
         network.isolate(NodeId::new(1));
         let far = start(&network, config(3).link(2)).await;
         assert!(matches!(near.catch_up_with(1, TIMEOUT).await, Err(Error::Behind { .. })));
-        network.mend_all();
+        network.heal_all();
         near.catch_up_with(1, TIMEOUT).await.unwrap();
         old.shutdown().await;
         far.catch_up_with(2, TIMEOUT).await.unwrap();

@@ -5,14 +5,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_clocks::VersionVector;
 use quorate_core::{BootId, Core, NodeId, Time};
-use quorate_multi_leader::{Config, Input, Message, Node, Output, Place, Recovered, RequestId, Scope};
+use quorate_multi_leader::protocol::{Input, Message, Node, Output, Place, Recovered, RequestId};
+use quorate_multi_leader::{Config, Scope};
 use quorate_storage::MemoryStorage;
 
 use super::put;
 
 #[test]
 fn a_read_for_a_superseded_pull_does_not_block_the_next_pull() {
-    let mut storage = MemoryStorage::drawn().expect("randomness");
+    let mut storage = MemoryStorage::random().expect("randomness");
     let recovered = Recovered::read(&storage).expect("readable storage");
     let config = Config::new(1).link(2);
     let (idle, mut now) = (config.idle, Time::from_millis(1));
@@ -54,7 +55,7 @@ fn a_read_for_a_superseded_pull_does_not_block_the_next_pull() {
     node.handle(Time::from_millis(2), pull(2, 1, None));
     let Output::Work(work) = listing else { panic!("{listing:?}") };
     let finished = work
-        .carry_out(&mut MemoryStorage::drawn().expect("randomness"))
+        .carry_out(&mut MemoryStorage::random().expect("randomness"))
         .expect("memory storage does not fail");
     node.handle(Time::from_millis(2), Input::Finished(finished));
     run(&mut node);

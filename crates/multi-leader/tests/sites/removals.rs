@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_multi_leader::{Conflicts, Request};
+use quorate_multi_leader::Conflicts;
+use quorate_multi_leader::protocol::Request;
 
 use super::host::{ask, run_for};
 use super::{Topology, converge, delete, put, seeds, sites, stored, written};

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use quorate_core::{Core, NodeId, StoreId, Time};
-use quorate_multi_leader::{Config, Conflicts, Event, Input, Message, Node, Scope, change_conflicts};
+use quorate_multi_leader::protocol::{Input, Message, Node};
+use quorate_multi_leader::{Config, Conflicts, Event, Scope, change_conflicts};
 use quorate_sim::Violation;
 use quorate_storage::SimulatedStorage;
 
@@ -47,7 +48,7 @@ fn a_restored_site_that_writes_before_it_hears_a_peer_loses_and_revives_nothing(
         replace_disk(&mut world, 1, old)?;
         ask(&mut world, 1, put("both", "2"));
         write(&mut world, 1, &["a", "b", "c", "d"])?;
-        world.mend(cut);
+        world.heal_fault(cut);
         assert_eq!(values(&mut world, &book, 3)?, "a=1 b=1 both=2 c=1 d=1 later=1 old=1");
         assert_eq!(has_event(&book, |event| matches!(event, Event::Rewound { .. })), is_raw);
         Ok(())
@@ -143,7 +144,7 @@ fn groups_that_wrote_before_they_met_and_wiped_sites_join() {
             }
             write(&mut world, 1, &[&format!("left-{wipes}")])?;
             write(&mut world, 4, &[&format!("right-{wipes}")])?;
-            world.mend(cut);
+            world.heal_fault(cut);
             run_for(&mut world, PAUSE)?;
         }
         assert_eq!(values(&mut world, &book, 4)?, "left-false=1 left-true=1 right-false=1 right-true=1");

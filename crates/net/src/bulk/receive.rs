@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
-use quorate_transport::{Body, NodeIdentity, ProtocolId, Reason, Status, StatusCode};
+use quorate_transport::error::Reason;
+use quorate_transport::{Body, NodeIdentity, ProtocolId, Status, StatusCode};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
@@ -23,7 +24,7 @@ pub trait BulkHandler: Send + Sync + 'static {
     /// Handles one stream: [accept](BulkOffer::accept) the offer, read to the end and return a response.
     ///
     /// The sender gets the response, at most [`BulkOpen::HEAD_MAX`] bytes, from
-    /// [`finish`](crate::BulkSink::finish). An early response is held until the sender finishes; if more data
+    /// [`finish`](crate::bulk::BulkSink::finish). An early response is held until the sender finishes; if more data
     /// arrives instead, the stream fails.
     ///
     /// # Cancel safety

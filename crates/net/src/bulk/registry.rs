@@ -1,7 +1,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use quorate_transport::{ProtocolId, RegisterError, Registration};
+use quorate_transport::error::RegisterError;
+use quorate_transport::{ProtocolId, Registration};
 
 use super::BulkHandler;
 

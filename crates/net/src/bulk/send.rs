@@ -5,7 +5,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_transport::{Reason, Status, StatusCode};
+use quorate_transport::error::Reason;
+use quorate_transport::{Status, StatusCode};
 
 use super::{BulkError, BulkOpen};
 use crate::link::Link;

@@ -1,7 +1,8 @@
 use std::sync::Arc;
 
 use quorate_core::NodeId;
-use quorate_transport::{ProtocolId, RegisterError, Registration};
+use quorate_transport::error::RegisterError;
+use quorate_transport::{ProtocolId, Registration};
 
 use super::Endpoint;
 use crate::bulk::{BulkHandler, BulkOpen, BulkSink};

@@ -3,7 +3,7 @@
 use std::sync::{Arc, MutexGuard};
 
 use quorate_core::{Backoff, Jitter, NodeId};
-use quorate_transport::{AddressError, Reason};
+use quorate_transport::error::{AddressError, Reason};
 
 use super::Endpoint;
 use crate::frame::Class;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use quorate_core::NodeId;
 use quorate_driver::simulation::in_order;
-use quorate_transport::{AddressError, Reason, Refusal};
+use quorate_transport::error::{AddressError, Reason, Refusal};
 use tokio::time::{sleep, timeout};
 
 use super::Endpoint;

@@ -3,7 +3,8 @@ use std::task::Waker;
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{BootId, ClusterId, NodeId};
-use quorate_transport::{Handler, Incoming, ProtocolId, Registry};
+use quorate_transport::backend::Registry;
+use quorate_transport::{Handler, Incoming, ProtocolId};
 
 use super::*;
 use crate::bulk::{BulkHandler, BulkOffer, BulkRegistry};

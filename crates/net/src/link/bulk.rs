@@ -1,7 +1,8 @@
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use quorate_transport::{Body, Reason};
+use quorate_transport::Body;
+use quorate_transport::error::Reason;
 
 use super::{Left, Link, Phase};
 use crate::error::BulkError;

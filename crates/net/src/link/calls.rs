@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use quorate_transport::{CallError, Lane, Reason};
+use quorate_transport::error::Reason;
+use quorate_transport::{CallError, Lane};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 

@@ -1,7 +1,7 @@
 use std::task::Poll;
 
 use quorate_core::BootId;
-use quorate_transport::Reason;
+use quorate_transport::error::Reason;
 use tokio::time::Instant;
 
 use super::{Left, Link, Phase, WakeReason};

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use quorate_transport::{Body, Reason, Status, StatusCode};
+use quorate_transport::error::Reason;
+use quorate_transport::{Body, Status, StatusCode};
 
 use super::Left;
 use crate::error::BulkError;

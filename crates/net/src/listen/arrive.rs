@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_transport::{Access, Refusal};
+use quorate_transport::Access;
+use quorate_transport::error::Refusal;
 use tokio::time::timeout;
 
 use super::headroom::Headroom;

@@ -8,7 +8,7 @@ use quorate_core::Rng;
 
 use super::lookup;
 
-/// A name resolver for [`Names`](crate::Names). Implement it for another name service or for tests.
+/// A name resolver for [`Names`](crate::names::Names). Implement it for another name service or for tests.
 ///
 /// ```
 /// use std::{collections::BTreeMap, io, net::SocketAddr};

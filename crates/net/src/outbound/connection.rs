@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_transport::{Body, Reason, Status};
+use quorate_transport::error::Reason;
+use quorate_transport::{Body, Status};
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep_until};

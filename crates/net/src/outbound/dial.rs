@@ -1,7 +1,7 @@
 use std::io;
 use std::time::Duration;
 
-use quorate_transport::Refusal;
+use quorate_transport::error::Refusal;
 use tokio::time::sleep;
 
 use super::Route;

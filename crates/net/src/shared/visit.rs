@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate_core::NodeId;
-use quorate_transport::Reason;
+use quorate_transport::error::Reason;
 use tokio::sync::mpsc;
 
 use super::Shared;

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use quorate_core::NodeId;
-use quorate_transport::{Access, Mistrust, Refusal};
+use quorate_transport::Access;
+use quorate_transport::error::{Mistrust, Refusal};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::oneshot;

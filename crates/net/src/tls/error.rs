@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Outcome};
-use quorate_transport::{Mistrust, Refusal};
+use quorate_transport::error::{Mistrust, Refusal};
 use rustls::server::VerifierBuilderError;
 use rustls::{AlertDescription, CertificateError};
 use thiserror::Error;
 
-/// An error in the certificates, key, secret or node names of a [`Tls`](crate::Tls). Previously loaded
+/// An error in the certificates, key, secret or node names of a [`Tls`](crate::tls::Tls). Previously loaded
 /// material stays in use.
 #[derive(Debug, Error)]
 #[non_exhaustive]
@@ -39,7 +39,7 @@ pub enum TlsError {
     /// The key does not match the certificate, or an input is malformed or unsupported.
     #[error("cannot use the TLS certificates or key: {0}; check their formats and that the key matches")]
     Unusable(#[from] rustls::Error),
-    /// [`NodeNames`](crate::NodeNames) returned no DNS name, IP address or SPIFFE ID. Connecting to that node
+    /// [`NodeNames`](crate::tls::NodeNames) returned no DNS name, IP address or SPIFFE ID. Connecting to that node
     /// fails with [`Mistrust::WrongName`].
     #[error("invalid TLS name {name:?} for node {node}; `NodeNames` must return a DNS name or IP address")]
     Name {

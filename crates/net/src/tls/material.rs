@@ -71,7 +71,7 @@ impl TlsMaterial {
     /// # Errors
     ///
     /// [`TlsError::Pem`], [`TlsError::Missing`] or [`TlsError::EncryptedKey`]. A key that does not match the
-    /// certificate is detected later, by [`Tls`](crate::Tls).
+    /// certificate is detected later, by [`Tls`](crate::tls::Tls).
     pub fn from_pem(
         chain: impl AsRef<[u8]>,
         key: impl AsRef<[u8]>,

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_core::NodeId;
-use quorate_transport::Refusal;
+use quorate_transport::error::Refusal;
 use rustls::CommonState;
 use rustls::pki_types::CertificateDer;
 
@@ -14,7 +14,7 @@ use crate::waiter::Used;
 
 /// A [`Connector`] that adds TLS, from [`Tls::connector`].
 ///
-/// Wrap it in [`Names`](crate::Names) to try a host's other addresses when a handshake fails.
+/// Wrap it in [`Names`](crate::names::Names) to try a host's other addresses when a handshake fails.
 #[derive(Debug)]
 pub struct TlsConnector<C> {
     tls: Tls,

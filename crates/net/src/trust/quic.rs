@@ -1,7 +1,7 @@
 //! Classifies the errors of a QUIC connection.
 
 use quinn::{ConnectionError, TransportErrorCode};
-use quorate_transport::{Mistrust, Refusal};
+use quorate_transport::error::{Mistrust, Refusal};
 use rustls::AlertDescription;
 
 use crate::tls::refusal_of_alert;

@@ -1,4 +1,4 @@
-use quorate_net::DnsResolver;
+use quorate_net::resolve::DnsResolver;
 use tokio::net::UdpSocket;
 
 use super::*;

@@ -1,5 +1,5 @@
 use quorate_core::NodeId;
-use quorate_net::{ClusterNames, NodeNames, Tls, TlsConfig, TlsMaterial};
+use quorate_net::tls::{ClusterNames, NodeNames, Tls, TlsConfig, TlsMaterial};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType, IsCa,
     KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber, date_time_ymd,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_core::NodeId;
-use quorate_net::{Accepted, Acceptor, Connector, Stream};
+use quorate_net::connection::{Accepted, Acceptor, Connector, Stream};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, duplex, split};
 use tokio::sync::mpsc;
 use tokio::time::sleep;

@@ -15,9 +15,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_core::{BootId, ClusterId, NodeId};
 use quorate_net::{Builder, Endpoint, EndpointConfig};
+use quorate_transport::error::Refusal;
 use quorate_transport::{
-    Body, Handler, Incoming, Message, NodeIdentity, PeerEvent, PeerEvents, ProtocolId, Refusal, Registration,
-    Status, Transport,
+    Body, Handler, Incoming, Message, NodeIdentity, PeerEvent, PeerEvents, ProtocolId, Registration, Status,
+    Transport,
 };
 
 #[cfg(feature = "tls")]
@@ -127,7 +128,7 @@ pub(crate) async fn echoed(from: &Endpoint, to: NodeId, body: &'static str) {
 }
 
 /// Dials node 2 directly, and checks that the stream and the peer's hello both offer integrity protection.
-pub(crate) async fn assert_sealed(connector: impl quorate_net::Connector, two: &Endpoint) {
+pub(crate) async fn assert_sealed(connector: impl quorate_net::connection::Connector, two: &Endpoint) {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut stream = soon(connector.connect(TWO, two.local_addr())).await.expect("two listens");
     assert!(stream.is_sealed());

@@ -1,4 +1,5 @@
-use quorate_net::{Builder, Endpoint, Tcp, Tls};
+use quorate_net::tls::Tls;
+use quorate_net::{Builder, Endpoint, Tcp};
 
 /// A connection type that uses certificates.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +24,7 @@ impl Secure {
             }
             #[cfg(feature = "quic")]
             Self::Quic => {
-                let bound = quorate_net::Quic::bind("127.0.0.1:0", tls, Default::default()).await;
+                let bound = quorate_net::quic::Quic::bind("127.0.0.1:0", tls, Default::default()).await;
                 let (connector, acceptor) = bound.expect("loopback is free");
                 builder.start(connector, acceptor)
             }

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_core::NodeId;
-use quorate_net::{Accepted, Acceptor, Connector, Endpoint, EndpointConfig, Stream};
+use quorate_net::connection::{Accepted, Acceptor, Connector, Stream};
+use quorate_net::{Endpoint, EndpointConfig};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, duplex, split};
 use tokio::sync::mpsc;
 

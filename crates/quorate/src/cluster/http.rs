@@ -160,7 +160,7 @@ impl Routes {
             text +=
                 &format!("quorate_cluster_healthy{{service=\"{name}\",group=\"{group}\"}} {is_healthy}\n");
         }
-        text + &RECORDER.as_ref().map(crate::telemetry::prometheus::render).unwrap_or_default()
+        text + &RECORDER.as_ref().map(|recorder| recorder.render()).unwrap_or_default()
     }
 }
 

@@ -1,9 +1,5 @@
 //! Further pages on running a cluster. The [main page](crate::cluster) has the services and the settings.
 
-// The page is part of `embedding` and the runbook. The module stays, so that its path resolves.
-#[doc(hidden)]
-pub mod deleting {}
-
 /// [writing a transport]: #repository
 /// [running a cluster]: crate::cluster
 /// [distributed rate limits]: #repository
@@ -19,18 +15,6 @@ pub mod deleting {}
 ///
 /// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod embedding {}
-
-// The page is part of `cluster.md`. The module stays, so that its path resolves.
-#[doc(hidden)]
-pub mod network {}
-
-// The page is part of `cluster.md`. The module stays, so that its path resolves.
-#[doc(hidden)]
-pub mod resizing {}
-
-// The page is part of `cluster.md`. The module stays, so that its path resolves.
-#[doc(hidden)]
-pub mod secrets {}
 
 /// [runbook]: #repository
 ///

@@ -227,5 +227,5 @@ pub(super) fn answer_peers(transport: &dyn Transport, lifecycle: Lifecycle) -> O
 /// Asks whether a node is stopping and no longer needs its peers. The request is empty, and the response is
 /// the byte 0 or 1.
 const IS_DRAINED: Rpc<(), bool> =
-    Rpc::new(ProtocolId::new(0x0061)).on_lane(Lane::Control).within(Duration::from_secs(1));
+    Rpc::frozen(ProtocolId::new(0x0061)).on_lane(Lane::Control).within(Duration::from_secs(1));
 const ASK_INTERVAL: Duration = Duration::from_millis(100);

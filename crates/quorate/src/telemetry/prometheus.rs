@@ -2,7 +2,7 @@
 
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 
-/// Returns `None` if the program has installed its own recorder for `metrics` 0.24.
+/// Returns `None` if the program has installed its own recorder.
 pub(crate) fn install() -> Option<PrometheusHandle> {
     let mut builder = PrometheusBuilder::new();
     for name in WITH_BUCKETS {
@@ -12,14 +12,6 @@ pub(crate) fn install() -> Option<PrometheusHandle> {
     }
     builder.install_recorder().ok()
 }
-
-/// The recorder's series. A comment tells a reader who misses the program's own series how to get them.
-pub(crate) fn render(recorder: &PrometheusHandle) -> String {
-    let hint = if *super::is_forwarding() { "" } else { HINT };
-    format!("{hint}{}", recorder.render())
-}
-
-const HINT: &str = "# For series that are recorded with `metrics` 0.25, call `quorate::telemetry::forward_from_metrics_0_25`.\n";
 
 /// The other distributions stay summaries. Their quantile series are released, and a name can have only one
 /// type.

@@ -88,7 +88,7 @@ async fn each_protocol_with_a_seed_names_the_missing_method() {
     assert_names_dial(Node::start(config, Memory::new(1), Counter::<true>::default(), transport()).await);
 
     let store =
-        || Store::builder(transport(), MemoryStorage::drawn().unwrap(), quorum::Config::for_node(ONE));
+        || Store::builder(transport(), MemoryStorage::random().unwrap(), quorum::Config::for_node(ONE));
     assert_names_dial(store().seed(quorum::Seed::new(SEED, 3)).start().await);
     assert_names_dial(store().seeds(["memory:2"]).start().await);
 

@@ -10,7 +10,8 @@ use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_core::{NodeId, Outcome};
 use quorate_storage::backup::BackupInfo;
-use quorate_transport::{AddressError, Message, ProtocolId, Transport};
+use quorate_transport::error::AddressError;
+use quorate_transport::{Message, ProtocolId, Transport};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::wire::{Call, Failure, Report, Request, Response};

@@ -122,7 +122,6 @@ async fn send_parts(
 
 impl PartWriter {
     /// Passes on a backup of the whole store, which needs no thread.
-    #[cfg(feature = "scan")]
     async fn export(self, store: Store) -> Result<(), BackupError> {
         let mut export = crate::store::export::Export::start(store).await?;
         while let Some(mut bytes) = export.next_part().await? {
@@ -132,11 +131,6 @@ impl PartWriter {
             }
         }
         Ok(())
-    }
-
-    #[cfg(not(feature = "scan"))]
-    async fn export(self, _: Store) -> Result<(), BackupError> {
-        Err(BackupError::Unavailable("the node was built without the `scan` feature".to_owned()))
     }
 }
 

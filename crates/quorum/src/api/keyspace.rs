@@ -2,11 +2,11 @@
 
 pub use quorate_storage::{Key, KeyspaceId, MergeFn};
 
-#[cfg(feature = "scan")]
+#[cfg(feature = "driver")]
 pub use crate::store::scan::{KeyRange, Page, RangePage};
 #[cfg(feature = "driver")]
 pub use crate::store::{Causal, LastWriter, Register, Siblings};
-#[cfg(all(feature = "driver", feature = "consensus"))]
+#[cfg(feature = "driver")]
 pub use crate::store::{Changed, Consensus};
 #[cfg(feature = "typed")]
 pub use crate::store::{Merge, Typed};

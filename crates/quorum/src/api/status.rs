@@ -6,5 +6,4 @@ pub use quorate_driver::handle::{Events, Lagged, Stop, Unhealthy, Watch};
 pub use crate::node::Status;
 pub use crate::types::io::Event;
 pub use crate::types::progress::Progress;
-#[cfg(feature = "analysis")]
 pub use crate::types::staleness::AnswerTimes;

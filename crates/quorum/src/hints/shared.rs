@@ -4,7 +4,7 @@
 //! of the log's own. Moving them to the log would let the hints of a wrong backup outlive the storage that it
 //! was restored to.
 
-#[cfg(feature = "backup")]
+#[cfg(feature = "driver")]
 mod export;
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ pub(crate) struct SharedHints(Arc<Mutex<Inner>>);
 
 /// Refers to [`SharedHints`] without keeping them open.
 #[derive(Clone)]
-#[cfg_attr(not(feature = "backup"), expect(dead_code, reason = "only backups read the hints"))]
+#[cfg_attr(not(feature = "driver"), expect(dead_code, reason = "only backups read the hints"))]
 pub(crate) struct WeakHints(Weak<Mutex<Inner>>);
 
 struct Inner {

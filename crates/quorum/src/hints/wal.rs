@@ -6,7 +6,8 @@ use std::path::Path;
 use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId, Outcome};
 use quorate_storage::StorageError;
-use quorate_wal::{Directory, Disk, Error, Log, StreamId};
+use quorate_wal::disk::{Directory, Disk};
+use quorate_wal::{Error, Log, StreamId};
 
 use super::{HintLog, KeptHint};
 
@@ -134,7 +135,8 @@ const CLUSTER: &str = "cluster";
 mod tests {
     use quorate_core::Time;
     use quorate_storage::{Key, KeyspaceId};
-    use quorate_wal::{Config, CrashFates, SimulatedDisk};
+    use quorate_wal::simulated::CrashFates;
+    use quorate_wal::{Config, SimulatedDisk};
 
     use super::*;
     use crate::hints::Shelf;

@@ -19,7 +19,6 @@ impl Node {
 
     /// Stops waiting for a member, because the operator accepts the loss of its data.
     pub(super) fn forsake(&mut self, node: NodeId) {
-        #[cfg(feature = "procedures")]
         self.procedures.forsake(node);
         if node == self.cx.config.node || !self.cx.view.is_member(node) {
             return;
@@ -78,17 +77,12 @@ impl Node {
             Control::Poll { .. }
                 if self.may_stop && cx.view.next.is_none() && cx.view.member(cx.config.node).is_some() => {}
             Control::Poll { token, repairs } => self.report(from, token, repairs),
-            #[cfg(feature = "procedures")]
             Control::Report(report) => self.procedures.reported(cx, from, report),
-            #[cfg(not(feature = "procedures"))]
-            Control::Report(_) => {}
         }
     }
 
     /// Tells this node's procedures of a poll, and returns the peers that its autopilot hears.
-    #[cfg_attr(not(feature = "procedures"), expect(unused_variables, reason = "there is no autopilot"))]
     fn note_poll(&mut self, token: u64) -> Vec<NodeId> {
-        #[cfg(feature = "procedures")]
         {
             self.procedures.polled = Some(self.cx.now);
             if let Some(autopilot) = &mut self.procedures.autopilot {

@@ -143,7 +143,6 @@ impl Node {
         let peers = &mut self.peers;
         peers.prune(cx);
         cx.heard_from(from);
-        #[cfg(feature = "procedures")]
         if let Some(autopilot) = &mut self.procedures.autopilot {
             autopilot.heard_from(cx, from);
         }
@@ -193,9 +192,9 @@ impl Node {
             Payload::Ping(ping) => peers.ping_received(cx, from, store, ping),
             Payload::Pong(ping) => peers.pong_received(cx, from, ping),
             Payload::List(list) => self.scans.requested(cx, from, epoch, list),
-            #[cfg(feature = "scan")]
+            #[cfg(feature = "driver")]
             Payload::Listed(listed) => self.scans.listed(cx, from, epoch, listed),
-            #[cfg(not(feature = "scan"))]
+            #[cfg(not(feature = "driver"))]
             Payload::Listed(_) => {}
             Payload::Control(control) => self.control_received(from, store, epoch, *control),
             Payload::Exchange(exchange) => self.exchange(from, epoch, *exchange),

@@ -20,7 +20,6 @@ pub(crate) const CLOCK_BEHIND: &str = "the node's clock is behind most members' 
 
 const BOOTSTRAPPING: &str =
     "the node is bootstrapping its cluster, and waits for the other initial members; start them";
-#[cfg(feature = "procedures")]
 pub(crate) const REPLACING: &str = "the node is not a member yet, and waits for state transfer, which begins once each member has \
                                     answered or has been silent for 10 s";
 pub(crate) const TRANSFERRING: &str = "the node is copying its data from the other members by state transfer";
@@ -65,14 +64,10 @@ impl Node {
     }
 
     fn has_autopilot(&self) -> bool {
-        #[cfg(feature = "procedures")]
-        return self.procedures.autopilot.is_some();
-        #[cfg(not(feature = "procedures"))]
-        false
+        self.procedures.autopilot.is_some()
     }
 
     /// Why a node that adds itself is no member yet.
-    #[cfg(feature = "procedures")]
     fn why_joining(&self) -> Option<&'static str> {
         if let Some(autopilot) = self.procedures.autopilot.as_ref().filter(|it| !it.is_retired) {
             return Some(if autopilot.is_refused { JOIN_REFUSED } else { REPLACING });
@@ -82,7 +77,6 @@ impl Node {
     }
 
     fn why_unlisted(&self) -> &'static str {
-        #[cfg(feature = "procedures")]
         if let Some(reason) = self.why_joining() {
             return reason;
         }

@@ -32,8 +32,8 @@ impl Node {
 
     /// Has the node keep the store at `size` members and `replicas` replicas. It is only for
     /// `quorate::Cluster`.
-    #[doc(hidden)]
-    pub fn start_autopilot(&mut self, member: crate::types::view::Member, size: usize, replicas: u8) {
+    #[cfg_attr(not(feature = "driver"), expect(dead_code, reason = "only a `Store` has an autopilot"))]
+    pub(crate) fn start_autopilot(&mut self, member: crate::types::view::Member, size: usize, replicas: u8) {
         self.procedures.autopilot = Some(Autopilot::new(&self.cx, member, size, replicas));
     }
 

@@ -61,14 +61,12 @@ impl Node {
         self.flush();
         let epoch = self.cx.epoch;
         let was_serving = self.cx.standing.is_caught_up || self.cx.view.epoch == 0;
-        #[cfg(feature = "procedures")]
         let was_listed = self.cx.view.member(self.cx.config.node).is_some();
         let Some(keys_moved) = self.membership.install(&mut self.cx, value) else { return };
         self.transfer_source.view_changed();
         if keys_moved {
             self.restart_scan();
         }
-        #[cfg(feature = "procedures")]
         {
             self.procedures.view_changed(&self.cx);
             self.follow_join(was_listed, self.cx.standing.transferred_epoch < epoch.view);

@@ -21,7 +21,7 @@ use quorate_storage::internal::clock::StampClock;
 use quorate_storage::internal::config::Broken;
 use quorate_storage::internal::{restored, retired};
 
-#[cfg(feature = "backup")]
+#[cfg(feature = "driver")]
 pub(crate) use self::states::is_caught_up;
 use self::states::{Reservations, States, StoredViews};
 #[cfg(feature = "driver")]
@@ -123,7 +123,6 @@ impl Node {
             maintenance: Maintenance::new(&cx),
             sweep: Default::default(),
             scans: Default::default(),
-            #[cfg(feature = "procedures")]
             procedures: Default::default(),
             #[cfg(feature = "driver")]
             probe_at: Time::ZERO,

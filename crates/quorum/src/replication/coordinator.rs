@@ -22,13 +22,11 @@
 mod admission;
 mod background;
 mod causal;
-#[cfg_attr(not(feature = "consensus"), path = "coordinator/no_consensus.rs")]
 mod consensus;
 mod hedging;
 mod late_acks;
 mod pending;
 mod percentile;
-#[cfg(feature = "consensus")]
 mod promises;
 mod read;
 mod read_repair;
@@ -104,7 +102,6 @@ impl Coordinator {
         self.operations.len()
     }
 
-    #[cfg(feature = "analysis")]
     pub(crate) fn answer_times(&self) -> &crate::types::staleness::AnswerTimes {
         &self.hedging.times
     }

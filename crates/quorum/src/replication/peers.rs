@@ -158,7 +158,7 @@ impl Peers {
         self.links.iter().filter_map(|(peer, link)| Some((*peer, link.mismatch?))).collect()
     }
 
-    #[cfg(all(feature = "backup", feature = "scan"))]
+    #[cfg(feature = "driver")]
     pub(crate) fn lacks_keyspace(&self, peer: NodeId, keyspace: KeyspaceId) -> bool {
         self.links.get(&peer).is_some_and(|link| link.lacking.contains(&keyspace))
     }

@@ -1,7 +1,7 @@
 //! Lists the keys of a keyspace in order, for scans. A node answers its peers even without the `scan`
 //! feature.
 
-#[cfg(feature = "scan")]
+#[cfg(feature = "driver")]
 pub(crate) mod listing;
 
 use std::collections::BTreeMap;
@@ -24,9 +24,9 @@ pub(crate) struct Scans {
     /// Scans of the local storage, and who asked in which epoch.
     serving: BTreeMap<ScanId, (NodeId, Epoch, List)>,
     /// Listings that this node coordinates.
-    #[cfg(feature = "scan")]
+    #[cfg(feature = "driver")]
     running: BTreeMap<u64, listing::Listing>,
-    #[cfg(feature = "scan")]
+    #[cfg(feature = "driver")]
     finished: Vec<(u64, Result<listing::Keys, crate::types::error::Error>)>,
 }
 
@@ -61,7 +61,7 @@ impl Scans {
         let page = keys.by_ref().take(list.limit as usize).collect();
         next = keys.next().or(next);
         let listed = Listed { id: list.id, keys: page, next };
-        #[cfg(feature = "scan")]
+        #[cfg(feature = "driver")]
         if to == cx.config.node {
             return self.listed(cx, to, cx.epoch, listed);
         }

@@ -48,7 +48,6 @@ impl Store {
     }
 
     /// Writes the bytes of a backup file to `writer`, on a thread that may block.
-    #[cfg(feature = "procedures")]
     pub(crate) fn stream_backup(
         &self,
         writer: impl std::io::Write + Send + 'static,

@@ -6,11 +6,9 @@ use quorate_core::{Core as _, NodeId, Time};
 use tokio::sync::oneshot::Sender;
 
 use crate::node::Node;
-#[cfg(feature = "scan")]
 use crate::replication::scan::listing::Keys;
 use crate::types::error::{Error, Refusal};
 use crate::types::io::Input;
-#[cfg(feature = "procedures")]
 use crate::types::procedure::{Completed, Procedure, ProcedureError, ProcedureId};
 use crate::types::view::View;
 
@@ -22,7 +20,6 @@ pub(crate) enum Command {
     Addresses {
         reply: Reply<BTreeMap<NodeId, String>>,
     },
-    #[cfg(all(feature = "backup", feature = "scan"))]
     BackupContents {
         reply: Reply<crate::node::export::Contents>,
     },
@@ -30,12 +27,10 @@ pub(crate) enum Command {
         view: View,
         reply: Reply<()>,
     },
-    #[cfg(feature = "procedures")]
     Procedure {
         procedure: Procedure,
         reply: Reply<Completed, ProcedureError>,
     },
-    #[cfg(feature = "scan")]
     List {
         from: quorate_storage::Key,
         limit: usize,
@@ -49,9 +44,7 @@ pub(crate) enum Command {
 pub(super) struct Commands {
     /// Each with the time of its submission.
     views: Vec<(View, Time, Reply<()>)>,
-    #[cfg(feature = "procedures")]
     procedures: BTreeMap<ProcedureId, Reply<Completed, ProcedureError>>,
-    #[cfg(feature = "scan")]
     lists: BTreeMap<u64, Reply<Keys>>,
 }
 
@@ -63,7 +56,6 @@ impl Commands {
                 let known = core.addresses().0.iter().filter(|(node, _)| members.contains(node));
                 let _ = reply.send(Ok(known.map(|(node, (_, address))| (*node, address.clone())).collect()));
             }
-            #[cfg(all(feature = "backup", feature = "scan"))]
             Command::BackupContents { reply } => drop(reply.send(Ok(core.backup_contents()))),
             Command::View { reply, .. } if self.views.len() >= VIEWS_MAX => {
                 let _ = reply.send(Err(Error::Refused(Refusal::Overloaded)));
@@ -72,11 +64,9 @@ impl Commands {
                 core.handle(now, Input::View(view.clone()));
                 self.views.push((view, now, reply));
             }
-            #[cfg(feature = "procedures")]
             Command::Procedure { procedure, reply } => {
                 self.procedures.insert(core.start_procedure(now, procedure), reply);
             }
-            #[cfg(feature = "scan")]
             Command::List { from, limit, level, within, reply } => {
                 self.lists.insert(core.list(from, limit, level, now + within), reply);
             }
@@ -91,9 +81,7 @@ impl Commands {
                 None => self.views.push((view, submitted, reply)),
             }
         }
-        #[cfg(feature = "procedures")]
         self.finish_procedures(core);
-        #[cfg(feature = "scan")]
         for (id, result) in core.finished_lists() {
             if let Some(reply) = self.lists.remove(&id) {
                 let _ = reply.send(result);
@@ -102,7 +90,6 @@ impl Commands {
     }
 
     /// Answers the procedures that have ended, and cancels those whose callers have gone.
-    #[cfg(feature = "procedures")]
     fn finish_procedures(&mut self, core: &mut Node) {
         for (id, result) in core.finished_procedures() {
             if let Some(reply) = self.procedures.remove(&id) {

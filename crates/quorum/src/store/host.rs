@@ -45,7 +45,6 @@ pub(crate) enum Request {
         reply: Reply,
     },
     /// Reads a key's whole record for a backup.
-    #[cfg(all(feature = "backup", feature = "scan"))]
     Export {
         key: quorate_storage::Key,
         reply: Reply,
@@ -93,7 +92,6 @@ pub(crate) struct StoreHost {
     pub(super) unfit: watch::Sender<Option<&'static str>>,
     pub(super) view: watch::Sender<View>,
     pub(super) is_ready: watch::Sender<bool>,
-    #[cfg(feature = "analysis")]
     pub(super) times: watch::Sender<crate::types::staleness::AnswerTimes>,
     pub(super) progress: watch::Sender<Progress>,
     pub(super) self_describing: watch::Sender<Option<bool>>,
@@ -169,7 +167,6 @@ impl StoreHost {
             publisher: Publisher::new(status),
             unfit: watch::Sender::new(core.unfit()),
             view: watch::Sender::new(core.view().clone()),
-            #[cfg(feature = "analysis")]
             times: watch::Sender::default(),
             progress: watch::Sender::new(progress(core, &disk.hints)),
             self_describing: watch::Sender::new(core.writes_self_describing()),
@@ -357,7 +354,6 @@ impl Host for StoreHost {
                 self.metrics.started(id, now);
                 cx.handle(Input::Operate { id, operation });
             }
-            #[cfg(all(feature = "backup", feature = "scan"))]
             Request::Export { key, reply } => {
                 let id = self.await_reply(reply);
                 cx.core_mut().export(now, id, key);
@@ -411,7 +407,6 @@ impl Host for StoreHost {
         cx.handle(Input::Wall(wall));
         // It may send a hello, which must carry the wall clock.
         cx.core_mut().report_working(self.stop_checks.working());
-        #[cfg(feature = "analysis")]
         if *self.times.borrow() != *cx.core().answer_times() {
             self.times.send_modify(|published| published.clone_from(cx.core().answer_times()));
         }

@@ -9,7 +9,6 @@ use super::{Session, StoreError};
 use crate::types::level::{Level, Sloppy};
 use crate::types::operation::{Action, Conflict, Context, Done};
 
-#[cfg(feature = "consensus")]
 pub(super) mod consensus;
 
 /// A handle to a causal keyspace, which keeps concurrent writes as siblings. Cloning is cheap.
@@ -291,7 +290,7 @@ how!(LastWriter, sessions);
 /// A handle to linearizable read/write registers (the ABD algorithm). Cloning is cheap.
 ///
 /// A read usually takes one round trip to a quorum, and a write takes two. Contention blocks neither. For
-/// compare-and-set, use `Consensus` (feature `consensus`).
+/// compare-and-set, use [`Consensus`](super::Consensus).
 ///
 /// ```
 #[doc = include_str!("doctest_setup.txt")]

@@ -124,7 +124,6 @@ impl Store {
     /// assert_eq!(stale, None, "a new node has too few samples");
     /// # Ok(()) }
     /// ```
-    #[cfg(feature = "analysis")]
     pub fn answer_times(&self) -> crate::types::staleness::AnswerTimes {
         self.0.times.borrow().clone()
     }

@@ -12,7 +12,6 @@ use quorate_storage::Key;
 use tokio::time::Instant;
 
 pub use self::range::{KeyRange, RangePage};
-#[cfg(feature = "consensus")]
 use super::Consensus;
 use super::commands::Command;
 use super::crdt::{Counter, Map, Set, decode_state};
@@ -115,7 +114,6 @@ scan!(Causal, Siblings, |done| match done {
 });
 scan!(LastWriter, Bytes, only_value);
 scan!(Register, Bytes, only_value);
-#[cfg(feature = "consensus")]
 scan!(Consensus, Bytes, only_value);
 scan_range!(Set, Members, |done| Members::from_bytes(only_value(done)?).ok().filter(|set| !set.is_empty()));
 scan_range!(Map, Fields, |done| Fields::from_bytes(only_value(done)?).ok().filter(|map| !map.is_empty()));

@@ -9,7 +9,8 @@ use quorate_core::{Backoff, NodeId, StoreId};
 use quorate_driver::network::Network;
 use quorate_driver::seed::require_dial;
 use quorate_storage::error::{StartError, WireError};
-use quorate_transport::{AddressError, ProtocolId, Transport};
+use quorate_transport::error::AddressError;
+use quorate_transport::{ProtocolId, Transport};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -29,15 +30,12 @@ pub(super) enum Seeds {
     /// Through any of these running nodes.
     Running(Vec<String>),
     /// Among all processes behind a seed.
-    #[cfg(feature = "procedures")]
     Name(crate::types::config::Seed),
 }
 
 impl Seeds {
     /// Checks the settings before a long wait, and sets how a restored backup starts.
-    #[cfg_attr(not(feature = "procedures"), expect(unused_variables, reason = "only a name has settings"))]
     pub(super) fn prepare(&self, config: &mut Config) -> Result<(), StartError> {
-        #[cfg(feature = "procedures")]
         if let Self::Name(seed) = self {
             seed.validate().and_then(|()| config.validate()).map_err(|broken| broken.logged())?;
             config.start = if seed.may_bootstrap { Start::Found } else { Start::Join };
@@ -60,7 +58,6 @@ impl Seeds {
             (Self::None, _) => config.view.clone(),
             (_, Some(view)) => view,
             (Self::Running(seeds), None) => return discover(transport, protocol, seeds).await,
-            #[cfg(feature = "procedures")]
             (Self::Name(seed), None) => {
                 let member = config.own_member();
                 let replicas = config.view.replicas;
@@ -180,7 +177,6 @@ impl AddressBook {
         let (seeds, has_searched) = match seeds {
             Seeds::None => (Vec::new(), false),
             Seeds::Running(seeds) => (seeds, false),
-            #[cfg(feature = "procedures")]
             Seeds::Name(seed) => {
                 dialling.spawn(super::formation::keep_in_touch(Arc::clone(&transport), protocol, seed));
                 (Vec::new(), true)

@@ -49,15 +49,10 @@ impl Server {
                     }
                 })
             }
-            #[cfg(feature = "scan")]
             Request::List { kind, from, limit, level } => {
                 check(from.keyspace, kind)?;
                 let (keys, next) = store.list(from, limit as usize, level, within).await?;
                 Ok(Response::Listed { keys, next })
-            }
-            #[cfg(not(feature = "scan"))]
-            Request::List { .. } => {
-                Err(Fault::Rejected("the node was built without the `scan` feature".into()))
             }
             #[cfg(feature = "typed")]
             Request::Encoding { kind, keyspace, allows_bincode } => {

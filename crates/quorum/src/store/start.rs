@@ -28,7 +28,7 @@ pub const QUORUM_PROTOCOL: ProtocolId = ProtocolId::new(0x0020);
 ///
 /// | The node finds its cluster | Use |
 /// |---|---|
-/// | behind a name, with the same settings on all nodes (recommended) | `seed` (feature `procedures`) |
+/// | behind a name, with the same settings on all nodes (recommended) | [`seed`](Self::seed) |
 /// | through running nodes, and an operator admits it | [`seeds`](Self::seeds) |
 /// | in a fixed list, [`Config::view`] | neither, and [`Config::start`] |
 pub struct Builder {
@@ -136,8 +136,6 @@ impl Builder {
     /// store.ready().await?;
     /// # Ok(()) }
     /// ```
-    #[cfg(feature = "procedures")]
-    #[cfg_attr(docsrs, doc(cfg(feature = "procedures")))]
     #[must_use]
     pub fn seed(mut self, seed: crate::types::config::Seed) -> Self {
         self.seeds = Seeds::Name(seed);
@@ -146,7 +144,6 @@ impl Builder {
 
     /// Has a node with a [`seed`](Self::seed) replace lost members, and follow the seed's size and the
     /// configured replication factor. It is only for `quorate::Cluster`.
-    #[cfg(feature = "procedures")]
     #[doc(hidden)]
     #[must_use]
     pub fn autopilot(mut self) -> Self {
@@ -262,7 +259,7 @@ impl Builder {
     }
 
     /// Declares that a keyspace's merge function reads both encodings of typed values, as
-    /// [`SelfDescribing::decode_checked`](quorate_transport::SelfDescribing::decode_checked) does. Otherwise
+    /// [`SelfDescribing::decode_checked`](quorate_transport::codec::SelfDescribing::decode_checked) does. Otherwise
     /// a keyspace with a merge function stays in bincode. Deploy that function to all nodes first.
     ///
     /// A new keyspace needs no declaration: use [`Keyspace::merged_as`](crate::Keyspace::merged_as).

@@ -26,7 +26,7 @@ use crate::types::operation::Context;
 /// Set the level, timeout and session before calling `typed`. Each method behaves like the one on `H`, and
 /// can also fail with [`StoreError::Codec`].
 ///
-/// Values are stored as [`SelfDescribing`](quorate_transport::SelfDescribing), so `T` may gain fields with
+/// Values are stored as [`SelfDescribing`](quorate_transport::codec::SelfDescribing), so `T` may gain fields with
 /// defaults, reorder fields and gain variants. A value that does not decode from its own encoding is rejected
 /// before it is written. Writing back a value whose stored fields `T` lacks would lose them, so set the
 /// [`schema`](Self::schema) to [`Schema::exact`].
@@ -224,7 +224,7 @@ impl<T: Serialize + DeserializeOwned> Typed<Consensus, T> {
 
     /// Sets the value to `new` if it equals `expected`, and returns whether it did. `None` means absent.
     ///
-    /// The stored value is decoded as a `T` and [compared](quorate_transport::SelfDescribing::equal) with
+    /// The stored value is decoded as a `T` and [compared](quorate_transport::codec::SelfDescribing::equal) with
     /// `expected`, so its encoding and the order of a `HashMap` do not matter. If only those differ, the call
     /// takes another round. A value that is not a `T`, or that the [`schema`](Self::schema) refuses, equals
     /// nothing.

@@ -1,6 +1,6 @@
 //! The settings of a node.
 
-#[cfg(all(feature = "driver", feature = "procedures"))]
+#[cfg(feature = "driver")]
 mod seed;
 #[cfg(feature = "serde")]
 mod serial;
@@ -12,7 +12,7 @@ use quorate_core::{Checkable, InvalidConfig, NodeId};
 use quorate_storage::KeyspaceId;
 use quorate_storage::internal::config::{Broken, Rule, first_broken};
 
-#[cfg(all(feature = "driver", feature = "procedures"))]
+#[cfg(feature = "driver")]
 pub use self::seed::Seed;
 use crate::types::keyspace::{Keyspace, Manner};
 use crate::types::view::{Strategy, View, ZonedRendezvous};
@@ -193,7 +193,7 @@ impl Config {
     }
 
     /// The greatest replication factor with which a record fits in a message of `body_max` bytes.
-    #[cfg(all(feature = "driver", feature = "procedures"))]
+    #[cfg(feature = "driver")]
     pub(crate) fn replicas_max(&self, body_max: usize) -> u8 {
         (1..=View::REPLICAS_MAX).rfind(|replicas| self.message_bytes_max(*replicas) <= body_max).unwrap_or(0)
     }
@@ -216,8 +216,6 @@ impl Config {
         let oldest_hint = hints.life.saturating_add(self.operation_max).saturating_add(pause);
         let holds_a_value = self.record_bytes_max >= self.value_bytes_max.saturating_add(1024);
         let merges_fit = keyspaces.values().all(|it| it.merge.is_none() || it.manner == Manner::Causal);
-        let modes_are_built =
-            cfg!(feature = "consensus") || keyspaces.values().all(|it| it.manner != Manner::Consensus);
         let hour = Duration::from_secs(3600);
         first_broken(&[
             ("ask.hedge.percent_max", &hedged, (1..=100).contains(&hedged), "must be between 1 and 100"),
@@ -261,7 +259,6 @@ impl Config {
             kibibyte_or_more("fill_bytes_per_second", &self.fill_bytes_per_second),
             kibibyte_or_more("fill_bytes_max", &self.fill_bytes_max.into()),
             ("keyspaces", keyspaces, merges_fit, "only causal keyspaces can have a merge function"),
-            ("keyspaces", keyspaces, modes_are_built, "consensus keyspaces need the `consensus` feature"),
             ("keyspaces", &keyspaces.len(), keyspaces.len() <= 4096, "must have at most 4,096 entries"),
         ])
     }

@@ -109,7 +109,6 @@ impl Keyspace {
     /// A linearizable register.
     pub const REGISTER: Self = Self { manner: Manner::Register, merge: None };
     /// A linearizable register with compare-and-set.
-    #[cfg(feature = "consensus")]
     pub const CONSENSUS: Self = Self { manner: Manner::Consensus, merge: None };
 
     /// A keyspace in which each key holds an observed-remove [set](crate::crdt).

@@ -1,10 +1,8 @@
 //! Consistency levels.
 
-#[cfg(feature = "analysis")]
 mod analysis;
 mod shape;
 
-#[cfg(feature = "analysis")]
 pub use analysis::Levels;
 pub use shape::Shape;
 

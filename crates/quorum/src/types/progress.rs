@@ -57,10 +57,8 @@ pub struct Progress {
     /// old. A sans-IO node reports 0.
     pub fault_tolerance: usize,
     /// The members that are silent or lack their data, and that the autopilot cannot replace safely.
-    #[cfg(feature = "procedures")]
     pub(crate) irreplaceable: Vec<NodeId>,
     /// The membership changes and repairs that were called on this node and are still running.
-    #[cfg(feature = "procedures")]
     pub procedures: Vec<crate::types::procedure::ProcedureProgress>,
 }
 

@@ -96,7 +96,6 @@ impl Proposal {
     pub(crate) const LINEAGE_MAX: usize = 8;
 
     /// The proposal that changes this one's value.
-    #[cfg(any(test, feature = "consensus"))]
     pub(crate) fn changed(&self, ballot: Ordinal, value: Option<Bytes>) -> Self {
         let mut next = Self { ballot, value, lineage: self.lineage.clone(), is_cut: self.is_cut };
         next.lineage.retain(|change| change.store != ballot.store);
@@ -109,7 +108,6 @@ impl Proposal {
     }
 
     /// Whether the change with this ballot led to this value; `None` if the lineage is too short to tell.
-    #[cfg(any(test, feature = "consensus"))]
     pub(crate) fn descends(&self, change: Ordinal) -> Option<bool> {
         if let Some(latest) = self.lineage.iter().find(|latest| latest.store == change.store) {
             return Some(*latest == change);

@@ -14,8 +14,8 @@ use quorate_quorum::protocol::{
 };
 use quorate_quorum::session::Token;
 use quorate_quorum::status::Event;
-use quorate_quorum::view::Zone;
-use quorate_quorum::{Config, Member, View, wire};
+use quorate_quorum::view::{Member, Zone};
+use quorate_quorum::{Config, View, wire};
 use quorate_storage::io::WriteId;
 use quorate_storage::{Key, KeyspaceId, Recovered, Scanned, StateName, Write};
 
@@ -139,7 +139,7 @@ impl SansIoCluster {
             sent_bytes: 0,
         };
         for node in 1..=nodes {
-            cluster.add(node, quorate_quorum::Start::Found);
+            cluster.add(node, quorate_quorum::config::Start::Found);
         }
         let founded = |host: &Host| host.events.iter().any(|event| matches!(event, Event::Filled { .. }));
         while !cluster.hosts.values().all(founded) {
@@ -148,7 +148,7 @@ impl SansIoCluster {
         cluster
     }
 
-    pub(crate) fn add(&mut self, node: u64, start: quorate_quorum::Start) {
+    pub(crate) fn add(&mut self, node: u64, start: quorate_quorum::config::Start) {
         let store = StoreId::new(u128::from(self.rng.next_u64()));
         let (durable, seen) = (Disk::default(), Disk::default());
         let host = Host {
@@ -165,7 +165,7 @@ impl SansIoCluster {
         self.start(node, start);
     }
 
-    pub(crate) fn start(&mut self, node: u64, start: quorate_quorum::Start) {
+    pub(crate) fn start(&mut self, node: u64, start: quorate_quorum::config::Start) {
         let id = NodeId::new(node);
         let mut config = Config::new(id, self.view.clone());
         config.start = start;

@@ -7,9 +7,10 @@ use quorate_quorum::error::StoreError;
 use quorate_quorum::keyspace::{Context, KeyRange};
 use quorate_quorum::session::Session;
 use quorate_transport::error::RegisterError;
+use quorate_transport::memory::MemoryTransport;
 use quorate_transport::{
-    Access, Body, CallError, Handler, Incoming, MemoryTransport, Message, NodeIdentity, ProtocolId,
-    Registration, SendError, Status,
+    Access, Body, CallError, Handler, Incoming, Message, NodeIdentity, ProtocolId, Registration, SendError,
+    Status,
 };
 
 use super::*;

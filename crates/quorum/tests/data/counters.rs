@@ -34,7 +34,7 @@ async fn an_increment_without_a_quorum_is_not_done_and_a_dead_replica_delays_non
         views(1).increment(key.to_string(), 1).await.unwrap();
     }
     assert!(started.elapsed() < Duration::from_millis(50), "{:?}", started.elapsed());
-    cluster.network.mend_all();
+    cluster.network.heal_all();
     assert_eq!(views(5).at(Level::ALL).get("0").await, Ok(1));
 }
 

@@ -41,7 +41,7 @@ async fn a_replica_that_missed_the_expiring_write_brings_no_older_value_back() {
     cluster.network.isolate(NodeId::new(3));
     cluster.sessions(1).put_with_ttl("ada", "new", SECOND).await.unwrap();
     sleep(3 * GRACE).await;
-    cluster.network.mend_all();
+    cluster.network.heal_all();
     assert_eq!(cluster.sessions(3).get("ada").await, Ok(None));
     sleep(2 * GRACE).await;
     assert_eq!(cluster.stored_bytes(SESSIONS), 0);

@@ -23,8 +23,10 @@ use std::time::Duration;
 
 use quorate_core::{ClusterId, NodeId, StoreId, Time};
 use quorate_quorum::client::Client;
+use quorate_quorum::config::Start;
 use quorate_quorum::keyspace::LastWriter;
-use quorate_quorum::{Config, Handle, Keyspace, KeyspaceId, Member, Start, Store, View};
+use quorate_quorum::view::Member;
+use quorate_quorum::{Config, Handle, Keyspace, KeyspaceId, Store, View};
 use quorate_storage::{SimulatedStorage, Storage};
 use quorate_transport::faulty::{Faults, Faulty};
 use quorate_transport::{MemoryNetwork, Transport};
@@ -60,7 +62,7 @@ struct Wall {
     lead: Duration,
 }
 
-impl quorate_clocks::TimeSource for Wall {
+impl quorate_clocks::source::TimeSource for Wall {
     fn now(&self) -> Time {
         Time::from_millis(1 << 40) + self.started.elapsed() + self.lead
     }
@@ -72,7 +74,7 @@ struct SteppedWall {
     seconds: Arc<AtomicI64>,
 }
 
-impl quorate_clocks::TimeSource for SteppedWall {
+impl quorate_clocks::source::TimeSource for SteppedWall {
     fn now(&self) -> Time {
         let step = self.seconds.load(Ordering::Relaxed) * 1_000_000_000;
         Time::from_nanos(self.wall.now().as_nanos().saturating_add_signed(step))

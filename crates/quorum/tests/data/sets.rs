@@ -1,7 +1,8 @@
 use quorate_core::{NodeId, Outcome};
+use quorate_quorum::config::Start;
 use quorate_quorum::crdt::Members;
 use quorate_quorum::error::{Error, Refusal, StartError, StoreError};
-use quorate_quorum::{Keyspace, KeyspaceId, Level, Start, Store};
+use quorate_quorum::{Keyspace, KeyspaceId, Level, Store};
 
 use super::*;
 
@@ -17,7 +18,7 @@ async fn a_checkout_beside_a_concurrent_addition_brings_no_paid_item_back() {
     carts(2).remove_observed("ada", &Members::from_bytes(paid).unwrap()).await.unwrap();
     carts(3).at(Level::ONE).add("ada", "pen").await.unwrap();
     carts(3).at(Level::ONE).add("ada", "tea").await.unwrap();
-    cluster.network.mend_all();
+    cluster.network.heal_all();
     converge().await;
     for node in 1..=3 {
         assert_eq!(carts(node).at(Level::ONE).get("ada").await.unwrap().to_vec(), ["pen", "tea"]);
@@ -33,7 +34,7 @@ async fn a_map_keeps_concurrent_values_until_the_next_write() {
     orders(1).insert("ada", "book", "1").await.unwrap();
     orders(1).remove("ada", "pen").await.unwrap();
     orders(3).at(Level::ONE).insert("ada", "book", "2").await.unwrap();
-    cluster.network.mend_all();
+    cluster.network.heal_all();
 
     let order = orders(2).at(Level::ALL).get("ada").await.unwrap();
     assert_eq!(order.get_all("book").len(), 2);

@@ -90,7 +90,7 @@ async fn a_fast_clock_that_starts_cut_off_stores_no_quorum_write_and_expires_not
     cluster.restart_with_lead(3, 3600 * SECOND).await;
     assert_eq!(cluster.sessions(3).put("ada", "session").await.unwrap_err().outcome(), Outcome::NotDone);
     sleep(15 * SECOND).await;
-    cluster.network.mend_all();
+    cluster.network.heal_all();
     assert_eq!(cluster.sessions(1).at(Level::ALL).get("ada").await, Ok(None));
     assert_eq!(cluster.sessions(1).at(Level::ALL).get("bob").await, Ok(Some("session".into())));
 }
@@ -254,7 +254,7 @@ async fn a_field_shows_the_later_of_two_concurrent_values() {
         sleep(SECOND).await;
         orders(later).insert(key, "address", "new").await.unwrap();
     }
-    cluster.network.mend_all();
+    cluster.network.heal_all();
     for key in ["ada", "bob"] {
         let order = orders(3).at(Level::ALL).get(key).await.unwrap();
         assert_eq!(order.get_all("address").len(), 2);
@@ -289,7 +289,7 @@ async fn an_idle_node_without_a_quorum_is_unhealthy_and_stores_no_quorum_write()
     assert_eq!(notes.put("ada", "note", &Context::default()).await.unwrap_err().outcome(), Outcome::NotDone);
     assert_eq!(cluster.stored_bytes(SESSIONS) + cluster.stored_bytes(NOTES), 0);
 
-    cluster.network.mend_all();
+    cluster.network.heal_all();
     cluster.sessions(3).put("ada", "session").await.unwrap();
     sleep(SECOND / 2).await;
     assert_eq!(cluster.store(3).health(), Ok(()));

@@ -4,9 +4,8 @@ use quorate_quorum::error::{Error, StoreError};
 use quorate_quorum::protocol::{Ask, Body};
 use quorate_quorum::{Level, wire};
 use quorate_transport::error::RegisterError;
-use quorate_transport::{
-    CallError, Handler, MemoryTransport, Message, NodeIdentity, ProtocolId, Registration, SendError,
-};
+use quorate_transport::memory::MemoryTransport;
+use quorate_transport::{CallError, Handler, Message, NodeIdentity, ProtocolId, Registration, SendError};
 
 use super::*;
 

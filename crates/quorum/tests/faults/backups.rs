@@ -27,7 +27,7 @@ async fn a_node_restored_from_copied_files_forgets_no_acknowledged_write() {
         carts(&stores[0]).put("cart", "between", &Context::default()).await.unwrap();
         network.links.isolate(NodeId::new(3));
         assert!(lock(&stores[0], "first").await);
-        network.links.mend_all();
+        network.links.heal_all();
         for store in &stores[..if restart_all { 3 } else { 1 }] {
             store.shutdown().await;
         }
@@ -66,7 +66,7 @@ async fn an_old_copy_revives_no_deleted_key_and_keeps_writes_made_before_it_noti
     }
     let restored = network.start(&backup, config(1, &view(3))).await;
     carts(&restored, Level::ONE).put("cart", "alone", &Context::default()).await.unwrap();
-    network.links.mend_all();
+    network.links.heal_all();
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!([&backup, &disks[1], &disks[2]].map(records), [KEYS - 1; 3]);
     assert_eq!(carts(&stores[1], Level::QUORUM).get("cart").await.unwrap().values.len(), 2);
@@ -83,7 +83,7 @@ async fn a_tombstone_outlives_a_recent_copy_of_a_replica_that_got_it_late() {
         names(&stores[1]).delete(key.to_string()).await.unwrap();
     }
     tokio::time::sleep(GRACE - Duration::from_secs(40)).await;
-    network.links.mend_all();
+    network.links.heal_all();
     tokio::time::sleep(GRACE / 2).await;
     assert_eq!(disks.each_ref().map(records), [KEYS; 3]);
     tokio::time::sleep(GRACE).await;

@@ -20,7 +20,7 @@ async fn shrinking_to_a_node_that_missed_a_write_keeps_the_write() {
         for _ in 0..failed_attempts {
             locks(2).within(Duration::from_millis(100)).set("lock", "refused").await.unwrap_err();
         }
-        network.links.mend_all();
+        network.links.heal_all();
         let joint = view(3).joint(members([3]));
         stores[0].change(joint.clone()).await.unwrap();
         stores[0].change(joint.complete()).await.unwrap();
@@ -43,7 +43,7 @@ async fn a_hint_that_arrives_after_the_transfer_survives_a_long_change() {
     // The pause between replays grows.
     settle().await;
     assert!(fallback.progress().hints_queued > 0);
-    network.links.mend_all();
+    network.links.heal_all();
     fallback.suspect(NodeId::new(1), false);
     let joint = owner.view().joint(members([3]));
     let new = network.start(&disks[2], config(3, &joint)).await;
@@ -62,7 +62,7 @@ async fn a_removed_node_is_not_clean_before_its_handover() {
     write_keys(&stores[2], Level::ONE).await;
     let removed = stores[0].remove_node(3).await.unwrap();
     assert_eq!(removed.unreachable, [NodeId::new(3)]);
-    network.links.mend_all();
+    network.links.heal_all();
     stores[2].viewed(removed.view.epoch).await.unwrap();
     while stores[2].progress().is_cleaning || stores[2].progress().hints_queued > 0 {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -90,7 +90,7 @@ async fn an_abort_and_a_completion_do_not_both_win() {
         stores[0].change(joint.complete()).await.unwrap();
         settle().await;
         let aborted = stores[1].change(joint.abort()).await;
-        network.links.mend_all();
+        network.links.heal_all();
         settle().await;
         settle().await;
         let outcome = if aborted.is_ok() { joint.abort() } else { joint.complete() };
@@ -165,7 +165,7 @@ async fn a_session_reads_nothing_old_from_a_node_that_has_missed_its_removal() {
     let stale = names(&stores[2]).at(Level::ONE).in_session(&moved);
     stale.get("key").await.unwrap_err();
     assert_eq!(stale.put("effect", "of the new value").await.unwrap_err().outcome(), Outcome::NotDone);
-    network.links.mend_all();
+    network.links.heal_all();
     assert_eq!(stale.get("key").await, Ok(Some("new".into())));
 }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use quorate_clocks::TimeSource;
+use quorate_clocks::source::TimeSource;
 use quorate_core::Outcome;
 use quorate_quorum::Handle;
 use tokio::time::sleep;

@@ -4,7 +4,7 @@ use quorate_quorum::procedure::MemberChange;
 use quorate_quorum::view::Zone;
 use quorate_quorum::{Handle, Seed};
 use quorate_storage::backup::restore;
-use quorate_transport::MemoryConfig;
+use quorate_transport::memory::MemoryConfig;
 use tokio::time::{sleep, timeout};
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Hinted handoff with dead fallback nodes, full disks and long outages.
 
-use quorate_clocks::ManualSource;
+use quorate_clocks::source::ManualSource;
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::level::Sloppy;
 use quorate_quorum::protocol::{Action, Done};
@@ -81,7 +81,7 @@ async fn a_sloppy_write_survives_a_crash_of_its_fallback_node_and_a_change_of_re
     assert_eq!(names(&three).put_sloppy("key", "value", Sloppy { nodes: 1 }).await, Ok((0, 1)));
     three.shutdown().await;
     disks[2].crash(0);
-    network.links.mend_all();
+    network.links.heal_all();
     network.links.cut(NodeId::new(1), NodeId::new(3));
     let joint = one.view().joint(members([2]));
     one.change(joint.clone()).await.unwrap();

@@ -74,7 +74,7 @@ async fn volumes_that_return_keep_the_only_copies_of_quorum_writes() {
         // Without the volumes, with them, and once more with them.
         for volumes in [&[12, 13].map(disk), &disks[1..], &disks[1..]] {
             tokio::join!(stores[1].shutdown(), stores[2].shutdown());
-            network.links.mend_all();
+            network.links.heal_all();
             for (node, volume) in (2..).zip(volumes) {
                 stores[node as usize - 1] =
                     network.start(volume, Config { start, ..config(node, &view(3)) }).await;
@@ -130,7 +130,7 @@ async fn a_volume_that_returns_keeps_its_recent_unreplicated_writes() {
     network.links.isolate(NodeId::new(3));
     write_keys(&stores[2], Level::ONE).await;
     stores[2].shutdown().await;
-    network.links.mend_all();
+    network.links.heal_all();
     for volume in [&disk(13), &disks[2]] {
         let store = network.start(volume, config(3, &view(3))).await;
         store.filled().await.unwrap();
@@ -153,7 +153,7 @@ async fn a_former_replica_hands_over_writes_that_state_transfer_missed() {
     let removed = network.start(&disks[2], config(3, &joint.complete())).await;
     settle().await;
     assert_eq!(records(&disks[2]), KEYS);
-    network.links.mend_all();
+    network.links.heal_all();
     settle().await;
     assert_eq!((disks.each_ref().map(records), removed.progress().is_cleaning), ([KEYS, KEYS, 0], false));
 }
@@ -235,7 +235,7 @@ async fn anti_entropy_does_not_decide_a_consensus_value_without_the_forsaken_nod
         locks(&stores[2]).set("lock", "refused").await.unwrap_err();
     }
     tokio::join!(stores[0].shutdown(), stores[1].shutdown());
-    network.links.mend_all();
+    network.links.heal_all();
     for volume in [disk(12), older] {
         stores[1].shutdown().await;
         stores[1] = network.start(&volume, config(2, &view(3))).await;

@@ -18,7 +18,7 @@ async fn on_old_volumes(network: &Network, disks: &[SimulatedStorage; 3]) -> Vec
 
 async fn restart(network: &Network, stores: &mut [Store], volumes: [SimulatedStorage; 2]) {
     tokio::join!(stores[0].shutdown(), stores[1].shutdown());
-    network.links.mend_all();
+    network.links.heal_all();
     for (at, volume) in volumes.iter().enumerate() {
         stores[at] = network.start(volume, config(at as u64 + 1, &view(3))).await;
     }
@@ -55,7 +55,7 @@ async fn a_forsaken_node_that_returns_is_merged_before_it_is_filled() {
     network.links.isolate(NodeId::new(1));
     stores[1].forsake(NodeId::new(1));
     stores[1].filled().await.unwrap();
-    network.links.mend_all();
+    network.links.heal_all();
     stores[0].filled().await.unwrap();
     stores[0].shutdown().await;
     assert_new(&stores[2]).await;

@@ -26,10 +26,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_core::{ClusterId, NodeId, StoreId, Time};
+use quorate_quorum::config::Start;
 use quorate_quorum::error::StartError;
 use quorate_quorum::keyspace::LastWriter;
 use quorate_quorum::status::Event;
-use quorate_quorum::{Config, Keyspace, Level, Member, Start, Store, View};
+use quorate_quorum::view::Member;
+use quorate_quorum::{Config, Keyspace, Level, Store, View};
 use quorate_storage::{KeyspaceId, SimulatedStorage, Storage};
 use quorate_transport::MemoryNetwork;
 
@@ -50,7 +52,7 @@ struct Network {
 #[derive(Clone, Copy)]
 struct Wall(tokio::time::Instant, Time);
 
-impl quorate_clocks::TimeSource for Wall {
+impl quorate_clocks::source::TimeSource for Wall {
     fn now(&self) -> Time {
         self.1 + self.0.elapsed()
     }

@@ -1,6 +1,6 @@
 //! The order of last-writer-wins writes with nearly equal timestamps.
 
-use quorate_clocks::ManualSource;
+use quorate_clocks::source::ManualSource;
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::Action;
 
@@ -66,7 +66,7 @@ async fn a_deletion_stamped_a_year_ahead_neither_spreads_nor_hides_later_writes(
     network.links.isolate(1.into());
     let broken = network.builder(&disks[0], config(1, &view(3))).wall(ahead).start().await.unwrap();
     names(&broken).at(Level::ONE).delete("0").await.unwrap();
-    network.links.mend_all();
+    network.links.heal_all();
     let wiped = network.start(&disk(13), config(3, &view(3))).await;
     wiped.filled().await.unwrap();
     assert!(network.has_refused("far future"));

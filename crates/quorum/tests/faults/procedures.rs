@@ -3,7 +3,7 @@
 use quorate_core::Outcome;
 use quorate_quorum::procedure::{MemberChange, Phase, ProcedureError};
 use quorate_quorum::view::Zone;
-use quorate_transport::MemoryConfig;
+use quorate_transport::memory::MemoryConfig;
 
 use super::*;
 
@@ -172,7 +172,7 @@ async fn a_repair_brings_each_write_to_all_its_replicas() {
     assert!(
         matches!(stores[0].repair().await, Err(ProcedureError::Stalled { waiting_for, .. }) if waiting_for == [NodeId::new(3)])
     );
-    network.links.mend_all();
+    network.links.heal_all();
     assert_eq!(disks.each_ref().map(records), [0, 0, KEYS]);
     stores[0].repair().await.unwrap();
     assert_eq!(disks.each_ref().map(records), [KEYS; 3]);

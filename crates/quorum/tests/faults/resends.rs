@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use quorate_core::{Core, NodeId, Time};
+use quorate_quorum::config::Start;
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::{Action, Input};
-use quorate_quorum::{Level, Start, wire};
+use quorate_quorum::{Level, wire};
 
 use crate::cluster::{LATEST, SansIoCluster, key, plain};
 

@@ -2,7 +2,8 @@
 
 use std::time::SystemTime;
 
-use quorate_clocks::{TimeSource, WallSource};
+use quorate_clocks::WallSource;
+use quorate_clocks::source::TimeSource;
 use quorate_quorum::hints::{HintLog, HintsInMemory};
 use quorate_quorum::level::Sloppy;
 use quorate_storage::backup::BackupInfo;

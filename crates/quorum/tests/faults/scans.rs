@@ -38,7 +38,7 @@ async fn a_scan_returns_each_live_key_once_in_order_despite_a_stale_or_dead_memb
             names(&stores[0]).delete(key(number)).await.unwrap();
         }
     }
-    network.links.mend_all();
+    network.links.heal_all();
     network.links.isolate(NodeId::new(1));
     let live: Vec<_> = (0..200).filter(|number| *number >= 100 || number % 3 == 0).map(key).collect();
     for limit in [0, 7, usize::MAX] {

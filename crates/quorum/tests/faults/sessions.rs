@@ -48,7 +48,7 @@ async fn a_session_says_once_that_its_write_was_lost_before_it_reads_an_older_va
         names(0).put(key, "new").await.unwrap();
     }
     stores[0].shutdown().await;
-    network.links.mend_all();
+    network.links.heal_all();
     tokio::time::sleep(2 * GRACE).await;
     assert_eq!(names(1).get("replaced").await, Err(Error::Behind.into()), "the only holder is down");
     let wiped = network.start(&disk(11), config(1, &view(3))).await;
@@ -102,7 +102,7 @@ async fn a_session_says_that_the_only_copy_of_its_write_was_corrupt() {
     disks[0].write(&[Write::Record { key: Key::new(NAMES, "key"), record: Some("garbage".into()) }]).unwrap();
     // The hints expire.
     tokio::time::sleep(GRACE / 2).await;
-    network.links.mend_all();
+    network.links.heal_all();
     settle().await;
     let _starts_the_repair = stores[0].last_writer(NAMES).unwrap().at(Level::ALL).get("key").await;
     tokio::time::sleep(Duration::from_secs(60)).await;

@@ -87,7 +87,8 @@ async fn a_peer_that_cannot_sync_is_unhealthy_or_is_of_an_earlier_release_does_n
     assert_refused(&stores[0], "node 3").await;
 
     let old = network.links.join(3.into());
-    let _registration = old.register(quorate_quorum::QUORUM_PROTOCOL, Arc::new(WithoutCalls)).unwrap();
+    let _registration =
+        old.register(quorate_quorum::protocol::QUORUM_PROTOCOL, Arc::new(WithoutCalls)).unwrap();
     assert_refused(&stores[0], "0.1.2").await;
 
     network.links.cut(2.into(), 3.into());
@@ -104,7 +105,7 @@ async fn a_leader_must_hand_over_and_keep_a_follower() {
 
     network.links.cut(1.into(), 3.into());
     assert_refused(&nodes[1], "node 3").await;
-    network.links.mend_all();
+    network.links.heal_all();
     nodes[1].promote(Promotion::Lossless).await.unwrap();
     nodes[0].shutdown_when_safe(MINUTE).await.unwrap();
     assert_refused(&nodes[2], "too few followers").await;
@@ -123,7 +124,7 @@ async fn a_site_may_stop_once_another_has_its_writes() {
     network.links.isolate(1.into());
     one.put("key", "value").await.unwrap();
     assert_refused(&one, "node 2 does not answer").await;
-    network.links.mend_all();
+    network.links.heal_all();
     one.shutdown_when_safe(MINUTE).await.unwrap();
     assert_eq!(two.get("key").await, Ok(Some("value".into())));
     assert_refused(&two, "no working site").await;
@@ -146,7 +147,7 @@ async fn a_store_stays_while_the_others_do_not_reach_each_other() {
     network.links.cut_one_way(2.into(), 3.into());
     assert_refused(&stores[0], "reaches too few").await;
     assert_refused(&stores[1], "node 3 does not answer").await;
-    network.links.mend_all();
+    network.links.heal_all();
     assert_eq!(stores[0].until_safe_to_stop(MINUTE).await, Ok(()));
 }
 
@@ -170,7 +171,7 @@ async fn a_store_is_unhealthy_only_while_all_its_operations_fail() {
         }
         assert!(stores[0].health().is_err());
         if mends {
-            network.links.mend_all()
+            network.links.heal_all()
         } else {
             write_keys(&stores[0], Level::ONE).await
         }
@@ -197,7 +198,7 @@ async fn a_leader_whose_writes_reach_no_follower_is_unhealthy() {
         assert!(nodes[0].health().is_err());
         tokio::time::sleep(MINUTE / 120).await;
     }
-    network.links.mend_all();
+    network.links.heal_all();
     settle().await;
     assert_eq!(nodes[0].health(), Ok(()));
 }

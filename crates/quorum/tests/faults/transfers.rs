@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_quorum::procedure::{MemberChange, ProcedureError};
 use quorate_quorum::wire::record_version;
 use quorate_storage::{Key, Recovered, Scanned, StorageError, Write};
-use quorate_transport::{Faults, Faulty};
+use quorate_transport::faulty::{Faults, Faulty};
 use tokio::time::sleep;
 
 use super::*;
@@ -119,7 +119,7 @@ async fn a_refused_write_from_a_fast_clock_does_not_spread_when_its_replica_leav
     network.links.isolate(3.into());
     stores[2] = network.builder(&disks[2], config(3, &view(3))).wall(fast).start().await.unwrap();
     names(&stores[2]).at(Level::ONE).put("key", "bad").await.unwrap();
-    network.links.mend_all();
+    network.links.heal_all();
     names(&stores[0]).put("key", "good").await.unwrap();
     sleep(GRACE).await;
     assert_eq!(stores[0].remove_node(3).await.unwrap().lost_keys, [Key::new(NAMES, "key")]);
@@ -177,7 +177,7 @@ async fn a_leaving_node_with_the_only_intact_copy_is_awaited_through_a_short_par
     network.links.isolate(NodeId::new(2));
     let heal = async {
         sleep(Duration::from_secs(15)).await;
-        network.links.mend_all();
+        network.links.heal_all();
     };
     let (completed, ()) = tokio::join!(stores[0].replace_node(2, 3), heal);
     assert_eq!(completed.unwrap().lost_keys, []);
@@ -347,7 +347,7 @@ async fn received_in_growth(seed: u64, loss: u32, delay: Duration, outage: Durat
         if !outage.is_zero() {
             network.links.cut(NodeId::new(1), NodeId::new(4));
             sleep(outage).await;
-            network.links.mend_all();
+            network.links.heal_all();
         }
     };
     tokio::join!(stores[1].add_node(4), interrupt).0.expect("the change completes");
@@ -419,7 +419,7 @@ async fn a_dead_leaving_node_does_not_shorten_the_wait_for_one_that_has_answered
         for seconds in [17, 12] {
             network.links.isolate(NodeId::new(4));
             sleep(Duration::from_secs(seconds)).await;
-            network.links.mend_all();
+            network.links.heal_all();
             sleep(Duration::from_millis(2500)).await;
         }
     };

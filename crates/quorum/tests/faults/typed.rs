@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use bytes::Bytes;
 use quorate_quorum::error::{Error, StoreError};
 use quorate_quorum::keyspace::Context;
-use quorate_transport::{Bincode, Codec, SelfDescribing};
+use quorate_transport::codec::{Bincode, Codec, SelfDescribing};
 use serde::{Deserialize, Serialize};
 
 use super::*;

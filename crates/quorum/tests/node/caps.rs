@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
+use quorate_quorum::config::Start;
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::{Action, Change, Input, Node};
-use quorate_quorum::{Config, Level, Member, Start};
+use quorate_quorum::view::Member;
+use quorate_quorum::{Config, Level};
 use quorate_storage::Key;
 
 use super::{put, read, values};

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use quorate_core::{BootId, NodeId, StoreId, Time};
-use quorate_quorum::config::{AntiEntropy, AskFirst, Hedge, Repair};
+use quorate_quorum::config::{AntiEntropy, AskFirst, Hedge, Repair, Start};
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::{Action, Input, Node};
-use quorate_quorum::{Config, Level, Member, Start, View};
+use quorate_quorum::view::Member;
+use quorate_quorum::{Config, Level, View};
 use quorate_storage::Recovered;
 
 use super::{owners_of, put, read, values};

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_quorum::config::HandOff;
+use quorate_quorum::Level;
+use quorate_quorum::config::{HandOff, Start};
 use quorate_quorum::error::Error;
 use quorate_quorum::hints::Delivery;
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::level::Sloppy;
 use quorate_quorum::protocol::{Action, Done, Input};
-use quorate_quorum::{Level, Start};
 
 use super::{owners_of, put, read, values};
 use crate::cluster::{CAUSAL, LATEST, REGISTER, SansIoCluster, bytes, key, plain};

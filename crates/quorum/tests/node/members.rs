@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
+use quorate_quorum::config::Start;
 use quorate_quorum::protocol::{Action, Body, Change, Done, Input, Message};
 use quorate_quorum::status::Event;
-use quorate_quorum::{Level, Member, Start, wire};
+use quorate_quorum::view::Member;
+use quorate_quorum::{Level, wire};
 
 use super::{put, read, values};
 use crate::cluster::{CAUSAL, CONSENSUS, LATEST, REGISTER, SansIoCluster, bytes, key, plain};

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome, StoreId};
+use quorate_quorum::config::Start;
 use quorate_quorum::protocol::{Action, Answer, Ask, Body, Change, Done, Input, Message, Ordinal, Success};
-use quorate_quorum::{Member, Start, wire};
+use quorate_quorum::view::Member;
+use quorate_quorum::wire;
 
 use super::owners_of;
 use crate::cluster::{CONSENSUS, REGISTER, SansIoCluster, bytes, key, plain};

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome};
-use quorate_quorum::config::{HandOff, Repair};
+use quorate_quorum::config::{HandOff, Repair, Start};
 use quorate_quorum::error::Error;
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::{Action, Change, Done, Input};
 use quorate_quorum::status::Event;
-use quorate_quorum::{Config, Level, Start};
+use quorate_quorum::{Config, Level};
 
 use super::{owners_of, put, put_after, read, values};
 use crate::cluster::{CAUSAL, CONSENSUS, LATEST, MERGED, SansIoCluster, bytes, key, plain};

@@ -12,8 +12,9 @@ use quorate_quorum::keyspace::Context;
 use quorate_quorum::level::Sloppy;
 use quorate_quorum::protocol::{Action, Change, Done, Operation, OperationId, Success};
 use quorate_quorum::session::Token;
+use quorate_sim::World;
 use quorate_sim::check::{Call, Value};
-use quorate_sim::{Recorder, Ticket, World};
+use quorate_sim::clients::{Recorder, Ticket};
 use quorate_storage::Key;
 
 use super::carts::{Carts, Cover, Past};

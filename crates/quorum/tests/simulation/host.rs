@@ -11,7 +11,9 @@ use quorate_quorum::hints::{Due, Shelf};
 use quorate_quorum::procedure::{Procedure, ProcedureId};
 use quorate_quorum::protocol::{Input, Message, Node as Replica, Operation, OperationId, Output, Success};
 use quorate_quorum::{View, wire};
-use quorate_sim::{Action, DiskPromise, Event, Node, Start, Violation, WallClock};
+use quorate_sim::faults::DiskPromise;
+use quorate_sim::node::{Start, WallClock};
+use quorate_sim::{Action, Event, Node, Violation};
 use quorate_storage::io::WriteId;
 use quorate_storage::{Key, Storage};
 
@@ -106,9 +108,9 @@ impl Host {
         let mut config = options.config(node, view);
         let is_foreign_backup = is_stranger && disk.is_restored();
         config.start = if is_founder || disk.is_restored() {
-            quorate_quorum::Start::Found
+            quorate_quorum::config::Start::Found
         } else {
-            quorate_quorum::Start::Join
+            quorate_quorum::config::Start::Join
         };
         drop(notes);
         let recovered = disk.recovered();

@@ -11,7 +11,8 @@ use quorate_quorum::error::ConfigError;
 use quorate_quorum::procedure::{Completed, Procedure, ProcedureError};
 use quorate_quorum::protocol::{Input, Node, OperationId, Output};
 use quorate_quorum::status::Event;
-use quorate_quorum::{Config, Keyspace, Member, View};
+use quorate_quorum::view::Member;
+use quorate_quorum::{Config, Keyspace, View};
 use quorate_sim::Violation;
 use quorate_storage::{Key, Recovered};
 

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_quorum::config::{AntiEntropy, AskFirst, HandOff, Hedge, HintLimits, Repair};
-use quorate_quorum::{Config, Keyspace, Member, View};
-use quorate_sim::{ClockPromise, DiskPromise, Faults, Promise, Swarm};
+use quorate_quorum::view::Member;
+use quorate_quorum::{Config, Keyspace, View};
+use quorate_sim::faults::{ClockPromise, DiskPromise};
+use quorate_sim::{Faults, Promise, Swarm};
 use quorate_storage::KeyspaceId;
 
 /// Last-writer keys that sessions read and write.

@@ -11,12 +11,14 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Rng, Time};
 use quorate_quorum::error::Error;
-use quorate_quorum::view::{Strategy, ZonedRendezvous};
-use quorate_quorum::{Member, View, wire};
+use quorate_quorum::view::{Member, Strategy, ZonedRendezvous};
+use quorate_quorum::{View, wire};
+use quorate_sim::check::Budget;
 use quorate_sim::check::causal::{Causality, causal};
+use quorate_sim::check::models::CasRegister;
 use quorate_sim::check::session::{VersionOrder, sessions};
-use quorate_sim::check::{Budget, CasRegister};
-use quorate_sim::{Partition, PartitionKind, Run, Violation, World};
+use quorate_sim::links::{Partition, PartitionKind};
+use quorate_sim::{Run, Violation, World};
 use quorate_storage::Key;
 
 use super::clients::{Clients, Mood};
@@ -166,11 +168,11 @@ impl Scenario {
     fn submit_views(&mut self) {
         self.change = self.world.now() + self.options.change_every.max(Duration::from_millis(200));
         if let Some(cut) = self.outlasting.take() {
-            self.world.mend(cut);
+            self.world.heal_fault(cut);
         }
         let view = self.board.notes().view.clone();
         if let Some((_, cut)) = self.evicted.take_if(|_| view.next.is_none()) {
-            return self.world.mend(cut);
+            return self.world.heal_fault(cut);
         }
         let next = match &view.next {
             None if self.board.notes().is_busy() => return,
@@ -211,7 +213,7 @@ impl Scenario {
                 if let Some(cut) = self.split.take() {
                     // Read from the new replicas before anything has repaired them.
                     if self.options.split_healed {
-                        self.world.mend(cut);
+                        self.world.heal_fault(cut);
                     } else {
                         self.outlasting = Some(cut);
                     }

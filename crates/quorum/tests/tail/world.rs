@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, Rng, StoreId, Time};
-use quorate_quorum::config::AskFirst;
+use quorate_quorum::config::{AskFirst, Start};
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::{Action, Body, Input, Message, Node, Operation, OperationId, Output};
-use quorate_quorum::view::{Strategy, ZonedRendezvous};
-use quorate_quorum::{Config, Keyspace, Level, Member, Start, View};
+use quorate_quorum::view::{Member, Strategy, ZonedRendezvous};
+use quorate_quorum::{Config, Keyspace, Level, View};
 use quorate_storage::{Key, KeyspaceId, Recovered, Write};
 
 pub(crate) const LATEST: KeyspaceId = KeyspaceId::new(1);

@@ -56,7 +56,7 @@ impl Store {
             let database = Database::builder()
                 .set_cache_size(cache_bytes)
                 .set_check_integrity_on_open(true)
-                .create_with_backend(FileBackend::new(file.try_clone()?)?)?;
+                .create_with_backend(FileBackend::new(file.try_clone()?))?;
             let transaction = database.begin_write()?;
             let mut checksums = transaction.open_table(CHECKSUMS)?;
             // The file is new, or from a version without checksums.
@@ -80,7 +80,8 @@ impl Store {
 
     pub(crate) fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         self.read(|view| {
-            let value = view.open_table(DATA)?.get(key)?;
+            let data = view.open_table(DATA)?;
+            let value = data.get(key)?;
             verify(key, value.as_ref(), view.open_table(CHECKSUMS)?.get(key)?)?;
             Ok(value.map(|value| value.value().to_vec()))
         })
@@ -109,7 +110,7 @@ impl DiskStateMachine for Store {
     type Response = Typed<bool>;
 
     fn checkpoint(&self) -> io::Result<Option<Checkpoint>> {
-        let stored = self.read(|view| Ok(view.open_table(CHECKPOINT)?.get(())?))?;
+        let stored = self.read(|view| Ok(view.open_table(CHECKPOINT)?.get_owned(())?))?;
         stored.map(|stored| Checkpoint::from_bytes(stored.value())).transpose()
     }
 
@@ -237,7 +238,8 @@ fn copy(
     bytes: usize,
     out: &mut dyn Write,
 ) -> Result<Option<Vec<u8>>, Error> {
-    let mut checksums = view.open_table(CHECKSUMS)?.range(from..)?.map(|row| row.map(|row| row.1));
+    let checksum_table = view.open_table(CHECKSUMS)?;
+    let mut checksums = checksum_table.range(from..)?.map(|row| row.map(|row| row.1));
     let mut copied = 0;
     for row in view.open_table(DATA)?.range(from..)? {
         let (key, value) = row?;

@@ -13,7 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome};
-use quorate_transport::{CallError, Lane, Message, Reason, StatusCode, Transport};
+use quorate_transport::error::Reason;
+use quorate_transport::{CallError, Lane, Message, StatusCode, Transport};
 use tokio::time::Instant;
 
 use super::protocol::{

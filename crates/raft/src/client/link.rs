@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{Either, join_all, select};
 use quorate_core::{Backoff, NodeId, Rng};
-use quorate_transport::{AddressError, Refusal, Transport};
+use quorate_transport::Transport;
+use quorate_transport::error::{AddressError, Refusal};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
 

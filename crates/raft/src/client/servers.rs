@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt, Shared, WeakShared};
 use quorate_core::{InvalidConfig, NodeId};
-use quorate_transport::{AddressError, Transport};
+use quorate_transport::Transport;
+use quorate_transport::error::AddressError;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

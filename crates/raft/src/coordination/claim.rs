@@ -13,8 +13,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use super::lease::{Interest, Releasing};
 use super::table::{Reply, Request};
 use super::{Access, Lease, LockError, NAME_BYTES_MAX, RETRY_PAUSE, TTL, VALUE_BYTES_MAX, remote};
+use crate::ProposeError;
 use crate::client::Borrowed;
-use crate::{Misconfiguration, Outcome, ProposeError};
+use crate::error::Misconfiguration;
+use quorate_core::Outcome;
 
 /// Whether a claim waits for a lock that is taken.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -31,7 +31,10 @@ pub use self::observer::{Holder, Observer};
 pub use self::remote::LockClient;
 pub use self::table::LockTable;
 use crate::client::Client;
-use crate::{Config, Node, StartError, StopReason, Storage};
+use crate::error::StartError;
+use crate::status::StopReason;
+use crate::storage::Storage;
+use crate::{Config, Node};
 
 /// A member of a lock and election service. Clones are handles to the same member.
 ///

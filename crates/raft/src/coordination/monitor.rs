@@ -9,7 +9,8 @@ use tokio::time::{sleep, timeout};
 use super::claim::{is_transient, race};
 use super::table::Request;
 use super::{LockTable, RETRY_PAUSE};
-use crate::{Node, ProposeError, ReadError, RoleKind, Status};
+use crate::status::{RoleKind, Status};
+use crate::{Node, ProposeError, ReadError};
 
 /// What observers and waiters follow.
 #[derive(Debug, Default)]

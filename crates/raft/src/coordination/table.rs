@@ -223,7 +223,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{Command, StateMachine, Typed};
+    use crate::StateMachine;
+    use crate::state_machine::Command;
+    use crate::types::typed::Typed;
 
     fn acquire(name: &str, id: u128, wait: bool) -> Request {
         Request::Acquire { name: name.into(), id, value: "v".into(), ttl: Duration::from_secs(5), wait }

@@ -111,7 +111,7 @@ impl<S: StateMachine> Applier<S> {
         self.0.state.applied()
     }
 
-    /// Whether the state machine is a [`DiskStateMachine`](crate::DiskStateMachine), whose calls block.
+    /// Whether the state machine is a [`DiskStateMachine`](crate::state_machine::DiskStateMachine), whose calls block.
     pub fn is_on_disk(&self) -> bool {
         self.0.state.facts.is_on_disk
     }
@@ -123,8 +123,8 @@ impl<S: StateMachine> Applier<S> {
         self.0.state.drops.take_fields()
     }
 
-    /// Carries out [`Output::Apply`](crate::Output::Apply). Returns one answer for each
-    /// [`EntryPayload::Command`](crate::EntryPayload::Command), in order.
+    /// Carries out [`Output::Apply`](crate::engine::Output::Apply). Returns one answer for each
+    /// [`EntryPayload::Command`](crate::types::entry::EntryPayload::Command), in order.
     ///
     /// # Errors
     ///
@@ -154,7 +154,7 @@ impl<S: StateMachine> Applier<S> {
         self.as_any().digest()
     }
 
-    /// Starts [`Output::TakeSnapshot`](crate::Output::TakeSnapshot). Pass the view to
+    /// Starts [`Output::TakeSnapshot`](crate::engine::Output::TakeSnapshot). Pass the view to
     /// [`Snapshots::write`](super::Snapshots::write), on any thread.
     ///
     /// # Errors
@@ -164,7 +164,7 @@ impl<S: StateMachine> Applier<S> {
         self.as_any().view()
     }
 
-    /// Carries out [`Output::Restore`](crate::Output::Restore), with the reader from
+    /// Carries out [`Output::Restore`](crate::engine::Output::Restore), with the reader from
     /// [`Snapshots::open`](super::Snapshots::open).
     ///
     /// # Errors

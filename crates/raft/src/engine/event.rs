@@ -102,7 +102,7 @@ pub enum Event {
         index: Index,
     },
     /// This node has learned that the replicas differ and that no majority has the same state. The node keeps
-    /// serving, and [`Status::is_disputed`](crate::Status::is_disputed) is set while the
+    /// serving, and [`Status::is_disputed`](crate::status::Status::is_disputed) is set while the
     /// [dispute](crate::manual::repair#disputes) lasts.
     #[doc(alias("divergence", "nondeterminism"))]
     #[non_exhaustive]

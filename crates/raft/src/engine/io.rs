@@ -9,7 +9,7 @@ use crate::types::entry::{Entry, EntryId, EntryPayload, Index};
 use crate::types::error::{ProposeError, ReadError};
 use crate::types::message::Message;
 
-/// An input to [`Raft`](crate::Raft), or to the engine through [`EngineInput`](super::EngineInput).
+/// An input to [`Raft`](crate::legacy::Raft), or to the engine through [`EngineInput`](super::EngineInput).
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A message arrived.
@@ -68,7 +68,7 @@ pub enum Input {
     },
 }
 
-/// An action for the driver of [`Raft`](crate::Raft) or [`Engine`](super::Engine). Execute them in order.
+/// An action for the driver of [`Raft`](crate::legacy::Raft) or [`Engine`](super::Engine). Execute them in order.
 #[derive(Clone, Debug)]
 pub enum Output {
     /// Send a message. It may be lost.

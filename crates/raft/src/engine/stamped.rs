@@ -50,7 +50,7 @@ pub enum Proposal {
 }
 
 impl Proposal {
-    /// The bytes for [`Input::Propose`](crate::Input::Propose). A plain command is unchanged; the others grow
+    /// The bytes for [`Input::Propose`](crate::engine::Input::Propose). A plain command is unchanged; the others grow
     /// by up to 57 bytes.
     pub fn encode(self) -> Bytes {
         let (kind, session, numbers, command): (u8, _, &[u64], _) = match self {

@@ -133,7 +133,7 @@ impl Snapshots {
         if view.format_2 && !is_small { self.files.as_ref() } else { None }
     }
 
-    /// Opens the snapshot for [`Output::Restore`](crate::Output::Restore). Call it in order with the writes.
+    /// Opens the snapshot for [`Output::Restore`](crate::engine::Output::Restore). Call it in order with the writes.
     ///
     /// # Errors
     ///

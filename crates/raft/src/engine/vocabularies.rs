@@ -381,18 +381,18 @@ pub(super) fn mark_as_newer(entry: Bytes) -> Bytes {
 
 #[cfg(feature = "typed")]
 fn misfits(command: &[u8], shapes: &[Shape]) -> BTreeSet<Misfit> {
-    quorate_transport::SelfDescribing::misfits(command, shapes)
+    quorate_transport::codec::SelfDescribing::misfits(command, shapes)
 }
 
 #[cfg(feature = "typed")]
 fn marked(command: &[u8]) -> Option<Vec<u8>> {
-    quorate_transport::SelfDescribing::mark_as_newer(command)
+    quorate_transport::codec::SelfDescribing::mark_as_newer(command)
 }
 
 /// Whether two commands differ at most in a mark and in the order of their collections.
 #[cfg(feature = "typed")]
 pub(super) fn is_same_command(one: &[u8], other: &[u8]) -> bool {
-    quorate_transport::SelfDescribing::is_same_in_any_order(one, other)
+    quorate_transport::codec::SelfDescribing::is_same_in_any_order(one, other)
 }
 
 // Only typed commands have names.

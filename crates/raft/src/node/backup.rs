@@ -19,7 +19,7 @@ use crate::types::state_machine::StateMachine;
 impl<S: StateMachine> Node<S> {
     /// Streams a [`backup`](Node::backup) to a new file, and returns the last entry that it includes.
     ///
-    /// It buffers 256 KiB besides what the state machine's [`SnapshotWriter`](crate::SnapshotWriter) holds.
+    /// It buffers 256 KiB besides what the state machine's [`SnapshotWriter`](crate::state_machine::SnapshotWriter) holds.
     /// The file appears only once it is complete and durable, as with [`Backup::save`]. Restore it with
     /// [`Backup::restore_file`].
     ///

@@ -13,7 +13,7 @@ use crate::types::error::AdminError;
 use crate::types::state_machine::StateMachine;
 
 /// Method syntax selects `Node`'s inherent methods, so write `Handle::watch(&node)` for these forms. The
-/// error in [`Stop::Failed`] is a [`StopReason`](crate::StopReason). If the transport shuts down, only these
+/// error in [`Stop::Failed`] is a [`StopReason`](crate::status::StopReason). If the transport shuts down, only these
 /// forms report a stop: the node keeps running, and [`Node::stopped`] waits until it has released its
 /// storage.
 impl<S: StateMachine> Handle for Node<S> {

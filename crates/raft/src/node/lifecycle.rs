@@ -108,12 +108,12 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// The names of the stored fields whose data this process has dropped, or whose backups are still kept;
-    /// at most 64. See [`Event::FieldsDropped`](crate::Event::FieldsDropped).
+    /// at most 64. See [`Event::FieldsDropped`](crate::status::Event::FieldsDropped).
     pub fn dropped_fields(&self) -> Vec<String> {
         self.any.dropped_fields()
     }
 
-    /// The number of peer messages dropped because the [`Inbox`](crate::Inbox) was full.
+    /// The number of peer messages dropped because the [`Inbox`](crate::links::Inbox) was full.
     pub fn messages_dropped(&self) -> u64 {
         self.any.driver.inbox().messages_dropped()
     }

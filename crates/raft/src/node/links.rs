@@ -37,7 +37,8 @@ pub use transport::{RAFT_PROTOCOL, TransportGroups, TransportLinks};
 ///
 /// ```
 /// # use quorate_raft::state_machine::RestoreError;
-/// # use quorate_raft::{Bytes, StateMachine};
+/// # use quorate_raft::state_machine::Bytes;
+/// # use quorate_raft::StateMachine;
 /// # #[derive(Default)]
 /// # struct Register(Bytes);
 /// # impl StateMachine for Register {
@@ -181,7 +182,7 @@ pub enum InboxError {
 }
 
 impl InboxError {
-    /// Returns [`Outcome::NotDone`](crate::Outcome::NotDone).
+    /// Returns [`Outcome::NotDone`](quorate_core::Outcome::NotDone).
     pub fn outcome(&self) -> quorate_core::Outcome {
         quorate_core::Outcome::NotDone
     }

@@ -36,7 +36,7 @@ use crate::types::node_map::NodeMap;
 /// last entry of the log that it kept.
 ///
 /// **Writes that had not reached this node are lost**, and its uncommitted entries become committed. Choose
-/// the survivor with the highest [`Status::last`](crate::Status::last). Then start it as usual and add empty
+/// the survivor with the highest [`Status::last`](crate::status::Status::last). Then start it as usual and add empty
 /// nodes. Old members cannot affect the new cluster, and stop when they reach it.
 ///
 /// The call blocks. If it is interrupted, repeat it. Run it as a one-off command, not at each start.

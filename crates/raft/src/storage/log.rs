@@ -25,7 +25,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_core::NodeId;
-use quorate_wal::{Directory, Disk, Error as WalError, StreamId};
+use quorate_wal::disk::{Directory, Disk};
+use quorate_wal::{Error as WalError, StreamId};
 
 use self::errors::{damaged, failed, opening, reading};
 use self::files::{Files, root_cause};

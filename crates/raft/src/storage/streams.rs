@@ -15,7 +15,7 @@ use crate::types::membership::Configuration;
 use crate::types::wire::WireError;
 use crate::types::wire::reader::{Reader, ReaderExt};
 
-/// Named, immutable files beside a [`Storage`](crate::Storage), which hold large snapshots in parts, the
+/// Named, immutable files beside a [`Storage`](crate::storage::Storage), which hold large snapshots in parts, the
 /// idle sessions of an on-disk state machine, and the entry at which `apply` has panicked.
 ///
 /// Calls come from several threads, but never at once for the same name. A name has at most 72 characters

@@ -114,7 +114,7 @@ pub struct Config {
     /// delay. Default 2.5 s.
     pub bootstrap_wait: Duration,
     /// Whether the leader gives the vote back to a voter on a new disk once it has caught up. On by default.
-    /// When off, promote it with [`Change::add_voter`](crate::Change::add_voter).
+    /// When off, promote it with [`Change::add_voter`](crate::types::membership::Change::add_voter).
     pub promote_replaced_disks: bool,
     /// The longest a membership change waits for new voters to catch up, and `Node::snapshot` for its
     /// snapshot. Default 60 s.
@@ -226,7 +226,7 @@ pub struct Config {
     /// bytes follow them.
     ///
     /// The default also lets the log follow a small state on disk that
-    /// [reports its size](crate::DiskStateMachine::size_bytes). The node then compacts after that many bytes,
+    /// [reports its size](crate::state_machine::DiskStateMachine::size_bytes). The node then compacts after that many bytes,
     /// or 4 MiB if that is more. It keeps the entries since the compaction before, and on a leader those that
     /// a member lacks, up to the limits above.
     #[doc(alias = "log retention")]
@@ -472,7 +472,7 @@ impl Config {
     /// cluster. So if most listed nodes are empty and reach no node with data, they form a second, empty
     /// cluster. Set [`bootstrap_requires_all`](Config::bootstrap_requires_all) to rule that out.
     ///
-    /// In format 1, which includes [`Raft`](crate::Raft), start a node with a lost disk without a list.
+    /// In format 1, which includes [`Raft`](crate::legacy::Raft), start a node with a lost disk without a list.
     #[deprecated(since = "TBD", note = "use `seed` or `members`")]
     pub fn bootstrap<N: Into<NodeId>>(mut self, voters: impl IntoIterator<Item = N>) -> Self {
         self.bootstrap = Some(voters.into_iter().collect());

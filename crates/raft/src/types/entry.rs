@@ -103,11 +103,11 @@ impl EntryPayload {
 
 /// A cluster configuration as stored in the log and in snapshots.
 ///
-/// Applications read [`Members`](crate::Members) instead.
+/// Applications read [`Members`](crate::types::membership::Members) instead.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Membership {
     /// The voters, each with an opaque value. Format 2 encodes the full configuration in the values, so a
-    /// [`Storage`](crate::Storage) must preserve them exactly.
+    /// [`Storage`](crate::storage::Storage) must preserve them exactly.
     pub voters: BTreeMap<NodeId, Bytes>,
 }
 

@@ -194,11 +194,11 @@ pub enum ReadError {
     /// The node has stopped.
     #[error("read failed: the node has stopped; retry on another node")]
     Stopped,
-    /// The node has no leader, for a reason that needs an operator. [`Event::Misconfigured`](crate::Event)
+    /// The node has no leader, for a reason that needs an operator. [`Event::Misconfigured`](crate::status::Event)
     /// and the log give the details.
     #[error("read failed: this node is not part of a working cluster; its log names the misconfiguration")]
     Misconfigured,
-    /// The [`ReadToken`](crate::ReadToken) comes from another cluster, or from this one before a restore or
+    /// The [`ReadToken`](crate::types::read_token::ReadToken) comes from another cluster, or from this one before a restore or
     /// forced recovery. Retrying with the same token fails again.
     #[error("read refused: the token is from another cluster or predates a recovery; start with a new token")]
     ForeignToken,

@@ -16,7 +16,7 @@ pub struct HardState {
     pub vote: Option<NodeId>,
     /// Whether the store may vote in format 1.
     pub standing: Standing,
-    /// Store IDs and identity data, which a [`Storage`](crate::Storage) must preserve exactly.
+    /// Store IDs and identity data, which a [`Storage`](crate::storage::Storage) must preserve exactly.
     ///
     /// Two reserved keys, which are not members, hold the owning node and its cluster instance. Format 1 also
     /// records the first store heard from each other voter, and counts answers from that store only. Format 2
@@ -26,7 +26,7 @@ pub struct HardState {
 
 /// Whether a store may vote in format 1.
 ///
-/// In format 2 the configuration decides; see [`Status::voter`](crate::Status::voter).
+/// In format 2 the configuration decides; see [`Status::voter`](crate::status::Status::voter).
 #[doc(alias = "voting eligibility")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
 pub enum Standing {
@@ -57,7 +57,7 @@ pub struct SnapshotMeta {
     pub membership: Membership,
 }
 
-/// The stored state that [`Storage::recover`](crate::Storage::recover) returns.
+/// The stored state that [`Storage::recover`](crate::storage::Storage::recover) returns.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Recovered {
     /// The store ID, chosen at random when the storage was created.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::schema::{Dropped, Shape};
-use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};
+use quorate_transport::codec::{Bincode, Codec, CodecError, SelfDescribing};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,8 @@ use std::time::{Duration, SystemTime};
 
 use quorate_raft::coordination::{Coordinator, LockTable};
 use quorate_raft::state_machine::QueryContext;
-use quorate_raft::{ApplyContext, Config, Event, ProposeError, SerdeStateMachine};
+use quorate_raft::status::Event;
+use quorate_raft::{ApplyContext, Config, ProposeError, SerdeStateMachine};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 

@@ -2,7 +2,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use quorate_raft::{ApplyContext, Event, NodeId, SerdeStateMachine};
+use quorate_raft::status::Event;
+use quorate_raft::{ApplyContext, NodeId, SerdeStateMachine};
 use serde::{Deserialize, Serialize};
 
 use super::{drain, pass};

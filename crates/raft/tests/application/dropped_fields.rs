@@ -5,11 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_raft::client::{Admin, ClientConfig, Server, Servers};
+use quorate_raft::error::StartError;
 use quorate_raft::recovery::{Backup, RecoveryError};
 use quorate_raft::state_machine::Schema;
-use quorate_raft::{ApplyContext, Config, Event, Handle, Node, SerdeStateMachine, StartError, StateMachine};
+use quorate_raft::status::Event;
+use quorate_raft::{ApplyContext, Config, Handle, Node, SerdeStateMachine, StateMachine};
 use quorate_transport::MemoryNetwork;
-use quorate_wal::{Disk, File, Open, SimulatedDisk};
+use quorate_wal::SimulatedDisk;
+use quorate_wal::disk::{Disk, File, Open};
 use serde::{Deserialize, Serialize};
 
 use super::{drain, pass};

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use quorate_raft::{AdminError, ApplyContext, Event, ProposeError, SerdeStateMachine};
+use quorate_raft::error::AdminError;
+use quorate_raft::status::Event;
+use quorate_raft::{ApplyContext, ProposeError, SerdeStateMachine};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

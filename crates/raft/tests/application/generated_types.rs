@@ -10,8 +10,9 @@ use std::sync::RwLock;
 
 use proptest::prelude::*;
 use proptest::test_runner::{Config as Runs, RngAlgorithm, TestRng, TestRunner};
+use quorate_raft::error::StartError;
 use quorate_raft::state_machine::Schema;
-use quorate_raft::{ApplyContext, Handle, Node, ProposeError, SerdeStateMachine, StartError};
+use quorate_raft::{ApplyContext, Handle, Node, ProposeError, SerdeStateMachine};
 use serde::de::{self, EnumAccess, IgnoredAny, MapAccess, VariantAccess, Visitor};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

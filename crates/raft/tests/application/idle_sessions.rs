@@ -4,10 +4,9 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use proptest::prelude::*;
-use quorate_raft::{
-    ApplyContext, Bytes, Checkpoint, Command, DiskStateMachine, OnDisk, ProposeError, ResponseCodec,
-    SnapshotWriter,
-};
+use quorate_raft::engine::Checkpoint;
+use quorate_raft::state_machine::{Bytes, Command, DiskStateMachine, OnDisk, ResponseCodec, SnapshotWriter};
+use quorate_raft::{ApplyContext, ProposeError};
 use tokio::task::JoinSet;
 
 use crate::group::Group;

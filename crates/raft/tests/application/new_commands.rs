@@ -2,9 +2,10 @@
 
 use std::marker::PhantomData;
 
+use quorate_raft::error::Outcome;
 use quorate_raft::state_machine::Schema;
 use quorate_raft::status::Availability;
-use quorate_raft::{ApplyContext, Node, Outcome, ProposeError, SerdeStateMachine};
+use quorate_raft::{ApplyContext, Node, ProposeError, SerdeStateMachine};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

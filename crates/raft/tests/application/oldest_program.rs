@@ -12,14 +12,18 @@ use std::time::Duration;
 use quorate_core::Rng;
 use quorate_driver::simulation::{self, DiskStall};
 use quorate_raft::client::{Client, Queryable, Server, ServerConfig};
-use quorate_raft::engine::Envelope;
+use quorate_raft::config::Draws;
+use quorate_raft::engine::{BootId, Envelope};
+use quorate_raft::error::{Outcome, StartError};
+use quorate_raft::links::{Inbox, Links, MemoryLinks};
+use quorate_raft::members::Change;
 use quorate_raft::state_machine::Schema;
-use quorate_raft::status::Availability;
-use quorate_raft::{
-    ApplyContext, BootId, Change, Config, Draws, Event, Inbox, Links, Memory, MemoryLinks, Message, Node,
-    NodeId, Outcome, ProposeError, SerdeStateMachine, StartError, wire,
-};
-use quorate_transport::{Faults, Faulty, MemoryNetwork};
+use quorate_raft::status::{Availability, Event};
+use quorate_raft::storage::Memory;
+use quorate_raft::wire::Message;
+use quorate_raft::{ApplyContext, Config, Node, NodeId, ProposeError, SerdeStateMachine, wire};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::faulty::{Faults, Faulty};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};

@@ -1,8 +1,9 @@
 //! A command that panics is named, and can be skipped.
 
+use quorate_raft::members::Change;
 use quorate_raft::recovery::{RecoveryError, force_recover, skip_command};
 use quorate_raft::state_machine::{Bytes, RestoreError, Typed};
-use quorate_raft::{ApplyContext, Change, Node, ProposeError, SerdeStateMachine, StateMachine};
+use quorate_raft::{ApplyContext, Node, ProposeError, SerdeStateMachine, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use super::pass;

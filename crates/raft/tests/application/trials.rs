@@ -2,9 +2,10 @@
 
 use std::ops::RangeInclusive;
 
+use quorate_raft::error::AdminError;
 use quorate_raft::recovery::RecoveryError;
 use quorate_raft::state_machine::{Bytes, RestoreError, Typed};
-use quorate_raft::{AdminError, ApplyContext, Config, Handle, Node, SerdeStateMachine, StateMachine};
+use quorate_raft::{ApplyContext, Config, Handle, Node, SerdeStateMachine, StateMachine};
 use serde::{Deserialize, Serialize};
 
 use super::{pass, until};
@@ -113,7 +114,7 @@ async fn the_leader_repeats_an_old_trial_before_it_commits() {
     nodes[0].propose(7).await.unwrap();
     group.stop(3).await;
     pass(3).await;
-    nodes[0].change_members(quorate_raft::Change::new().remove(3)).await.unwrap();
+    nodes[0].change_members(quorate_raft::members::Change::new().remove(3)).await.unwrap();
     pass(10).await;
     assert_eq!((nodes[0].propose(0).await, nodes[0].status().application_version), (Ok(7), 0));
     assert!(nodes.iter().any(|node| node.status().has_failed_migration));

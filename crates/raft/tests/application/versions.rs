@@ -3,10 +3,10 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use quorate_raft::{
-    AdminError, ApplyContext, Change, Config, Misconfiguration, Node, Outcome, ProposeError,
-    SerdeStateMachine, StartError, StopReason,
-};
+use quorate_raft::error::{AdminError, Misconfiguration, Outcome, StartError};
+use quorate_raft::members::Change;
+use quorate_raft::status::StopReason;
+use quorate_raft::{ApplyContext, Config, Node, ProposeError, SerdeStateMachine};
 use quorate_test_support::warnings::Warnings;
 use serde::{Deserialize, Serialize};
 
@@ -115,7 +115,9 @@ async fn an_inserted_variant_and_a_new_field_need_no_version() {
     assert_eq!(new.read(|account| (account.balance, account.count)).await, Ok((70, 3)));
     pass(10).await;
     assert!(
-        !super::drain(&mut events).iter().any(|event| matches!(event, quorate_raft::Event::Diverged { .. }))
+        !super::drain(&mut events)
+            .iter()
+            .any(|event| matches!(event, quorate_raft::status::Event::Diverged { .. }))
     );
 }
 

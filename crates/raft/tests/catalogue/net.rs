@@ -1,10 +1,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use quorate_raft::engine::{AdminRequest, Engine, EngineInput, EngineOutput, Envelope};
-use quorate_raft::{
-    BootId, Bytes, Change, Config, Core, Input, Memory, NodeId, Output, ReadId, Status, Storage, Time,
+use quorate_raft::engine::{
+    AdminRequest, BootId, Core, Engine, EngineInput, EngineOutput, Envelope, Input, Output, ReadId, Time,
 };
+use quorate_raft::members::Change;
+use quorate_raft::state_machine::Bytes;
+use quorate_raft::status::Status;
+use quorate_raft::storage::{Memory, Storage};
+use quorate_raft::{Config, NodeId};
 
 /// Engines with instant disks, stepped one message at a time.
 pub(super) struct Net {

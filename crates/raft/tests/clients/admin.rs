@@ -1,7 +1,8 @@
 //! Administration from a client.
 
 use quorate_raft::client::ClientError;
-use quorate_raft::{Backup, Change};
+use quorate_raft::members::Change;
+use quorate_raft::recovery::Backup;
 
 use super::*;
 

@@ -2,7 +2,8 @@
 
 use futures_util::future::join_all;
 use quorate_raft::client::{ClientConfig, ClientError, Consistency, Servers};
-use quorate_raft::{Change, Outcome, StartError};
+use quorate_raft::error::{Outcome, StartError};
+use quorate_raft::members::Change;
 use tokio::time::{Instant, timeout};
 
 use super::*;

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use quorate_raft::Config;
 use quorate_raft::client::ClientError;
 use quorate_raft::recovery::force_recover;
-use quorate_raft::{Config, Memory};
+use quorate_raft::storage::Memory;
 use tokio::time::{sleep, timeout};
 
 use super::{CounterService, SECOND};
@@ -103,7 +104,7 @@ async fn a_client_stays_with_its_running_cluster_beside_a_restored_copy() {
         sleep(60 * SECOND).await;
         let mend = async {
             sleep(SECOND).await;
-            (1..=3).for_each(|other| cluster.network.mend(100.into(), other.into()));
+            (1..=3).for_each(|other| cluster.network.heal(100.into(), other.into()));
         };
         assert_eq!(tokio::join!(client.propose(1u64), mend).0, Ok(6));
     }
@@ -125,7 +126,7 @@ async fn a_mistaken_recovery_keeps_no_client_from_the_working_cluster() {
     for client in [&old, &new] {
         let _ = timeout(SECOND / 10, client.admin().health()).await;
     }
-    cluster.network.mend_all();
+    cluster.network.heal_all();
     cluster.node(1).stopped().await;
     assert_eq!((old.propose(1u64).await, new.propose(1u64).await), (Ok(6), Ok(7)));
 }

@@ -3,8 +3,10 @@
 use std::sync::{Arc, RwLock};
 
 use quorate_raft::client::{Client, Queryable, Server, ServerConfig};
-use quorate_raft::{ApplyContext, Config, Handle, Memory, Node, ProposeError, SerdeStateMachine};
-use quorate_transport::{Faults, MemoryNetwork};
+use quorate_raft::storage::Memory;
+use quorate_raft::{ApplyContext, Config, Handle, Node, ProposeError, SerdeStateMachine};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::faulty::Faults;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_transport::Faults;
+use quorate_transport::faulty::Faults;
 use tokio::time::sleep;
 
 use super::{CounterService, SECOND};

@@ -5,7 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId};
-use quorate_raft::{Config, Draws, Memory, MemoryHub, Node, RestoreError, StartError, StateMachine, Status};
+use quorate_raft::config::Draws;
+use quorate_raft::error::StartError;
+use quorate_raft::links::MemoryHub;
+use quorate_raft::state_machine::RestoreError;
+use quorate_raft::status::Status;
+use quorate_raft::storage::Memory;
+use quorate_raft::{Config, Node, StateMachine};
 use tokio::time::timeout;
 
 /// Records every command in order, and responds with their number.

@@ -5,7 +5,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_core::BootId;
-use quorate_raft::{Config, Draws, Memory, MemoryHub, Node, RoleKind};
+use quorate_raft::config::Draws;
+use quorate_raft::links::MemoryHub;
+use quorate_raft::status::RoleKind;
+use quorate_raft::storage::Memory;
+use quorate_raft::{Config, Node};
 
 use super::cluster::{Journal, MemoryGroup, command, soon};
 use super::storages::Slow;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
-use quorate_raft::{Entry, Index, Memory, Recovered, Snapshot, Storage, StorageError, Write};
+use quorate_raft::storage::{Entry, Index, Memory, Recovered, Snapshot, Storage, StorageError, Write};
 
 /// A memory storage that asks for a thread of its own, and can be made to panic.
 pub(crate) struct Blocking(pub(super) Memory, pub(super) Arc<AtomicBool>);

@@ -3,12 +3,12 @@ use std::sync::{Mutex, mpsc};
 use std::{fs, io};
 
 use proptest::prelude::*;
-use quorate_raft::recovery::BackupError;
-use quorate_raft::{
-    Backup, Bytes, Log, Memory, Node, ReadError, RecoveryError, RestoreError, SnapshotWriter, StateMachine,
-    Storage,
-};
-use quorate_wal::{CrashFates, SimulatedDisk};
+use quorate_raft::recovery::{Backup, BackupError, RecoveryError};
+use quorate_raft::state_machine::{Bytes, RestoreError, SnapshotWriter};
+use quorate_raft::storage::{Memory, Storage};
+use quorate_raft::{Log, Node, ReadError, StateMachine};
+use quorate_wal::SimulatedDisk;
+use quorate_wal::simulated::CrashFates;
 
 use super::start;
 

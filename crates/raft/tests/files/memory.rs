@@ -3,7 +3,9 @@
 use std::io::{self, Read};
 use std::process::Command;
 
-use quorate_raft::{Backup, Bytes, Log, RestoreError, SnapshotWriter, StateMachine};
+use quorate_raft::recovery::Backup;
+use quorate_raft::state_machine::{Bytes, RestoreError, SnapshotWriter};
+use quorate_raft::{Log, StateMachine};
 
 use super::start;
 

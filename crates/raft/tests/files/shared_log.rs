@@ -1,8 +1,9 @@
 //! Busy groups on one log.
 
-use quorate_raft::storage::{Entry, EntryId, EntryPayload, HardState, Write};
-use quorate_raft::{Log, Storage};
-use quorate_wal::{Config, CrashFates, SimulatedDisk};
+use quorate_raft::Log;
+use quorate_raft::storage::{Entry, EntryId, EntryPayload, HardState, Storage, Write};
+use quorate_wal::simulated::CrashFates;
+use quorate_wal::{Config, SimulatedDisk};
 use tokio::task::JoinSet;
 
 use super::{start, written};

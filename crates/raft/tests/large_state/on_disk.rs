@@ -6,7 +6,9 @@ mod store;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_raft::{Config, DiskStateMachine, Misconfiguration, OnDisk, StartError, Typed};
+use quorate_raft::Config;
+use quorate_raft::error::{Misconfiguration, StartError};
+use quorate_raft::state_machine::{DiskStateMachine, OnDisk, Typed};
 use tempfile::TempDir;
 
 use self::store::Store;
@@ -198,7 +200,7 @@ async fn damage_is_not_served_applied_or_copied_and_a_restore_mends_it() {
         };
         for result in [result, store.check_damage()] {
             let error = result.expect_err(&format!("damage {damage}, call {call}"));
-            assert!(error.downcast::<quorate_raft::StorageError>().unwrap().is_corruption());
+            assert!(error.downcast::<quorate_raft::storage::StorageError>().unwrap().is_corruption());
         }
         store.restore(&mut &snapshot[..]).and_then(|()| store.commit(&checkpoint, true)).unwrap();
         assert_eq!(store.get(b"alice").unwrap().unwrap(), b"1000");

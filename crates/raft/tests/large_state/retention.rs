@@ -6,8 +6,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_raft::config::Draws;
+use quorate_raft::links::MemoryHub;
 use quorate_raft::state_machine::{Bytes, Checkpoint, DiskStateMachine, OnDisk, SnapshotWriter};
-use quorate_raft::{ApplyContext, Config, Draws, Log, MemoryHub, Node};
+use quorate_raft::{ApplyContext, Config, Log, Node};
 use quorate_wal::SimulatedDisk;
 use tokio::time::sleep;
 

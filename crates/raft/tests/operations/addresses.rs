@@ -2,8 +2,12 @@
 
 use std::sync::Arc;
 
-use quorate_raft::error::UnusableAddress;
-use quorate_raft::{AdminError, Change, Config, Draws, Memory, Node, StartError, TransportGroups};
+use quorate_raft::config::Draws;
+use quorate_raft::error::{AdminError, StartError, UnusableAddress};
+use quorate_raft::links::TransportGroups;
+use quorate_raft::members::Change;
+use quorate_raft::storage::Memory;
+use quorate_raft::{Config, Node};
 use quorate_transport::{MemoryNetwork, Transport};
 
 use super::tcp::{Slow, bind, quick, start};

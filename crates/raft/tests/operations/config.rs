@@ -1,8 +1,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_raft::{Change, Config, Memory, Node};
-use quorate_transport::{MemoryConfig, MemoryNetwork, MemoryTransport, Transport};
+use quorate_raft::members::Change;
+use quorate_raft::storage::Memory;
+use quorate_raft::{Config, Node};
+use quorate_transport::memory::{MemoryConfig, MemoryTransport};
+use quorate_transport::{MemoryNetwork, Transport};
 
 use super::fleet::{Journal, command, soon};
 

@@ -1,7 +1,8 @@
-use quorate_raft::{
-    AdminError, Change, Config, Event, MemberRole, Memory, Misconfiguration, ProposeError, StopReason,
-    Storage, Write,
-};
+use quorate_raft::error::{AdminError, Misconfiguration};
+use quorate_raft::members::{Change, MemberRole};
+use quorate_raft::status::{Event, StopReason};
+use quorate_raft::storage::{Memory, Storage, Write};
+use quorate_raft::{Config, ProposeError};
 
 use super::fleet::{Fleet, command, listed, pass, soon, three};
 
@@ -83,7 +84,7 @@ async fn a_single_node_stops_when_another_cluster_claims_it() {
     fleet.kill(1);
     assert!(fleet.try_start(1).await.is_err(), "a supervisor cannot restart it");
     (2..=3).for_each(|id| fleet.kill(id));
-    quorate_raft::force_recover(fleet.disks[&1].clone(), 1).unwrap();
+    quorate_raft::recovery::force_recover(fleet.disks[&1].clone(), 1).unwrap();
     fleet.start([1]).await;
     fleet.all_hold(1).await;
 }

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use quorate_net::{ClusterId, Endpoint};
-use quorate_raft::{Config, Event, Memory, Misconfiguration, Node};
+use quorate_raft::error::Misconfiguration;
+use quorate_raft::status::Event;
+use quorate_raft::storage::Memory;
+use quorate_raft::{Config, Node};
 use quorate_transport::Transport;
 use tokio::sync::broadcast::Receiver;
 

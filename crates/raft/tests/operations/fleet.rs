@@ -3,12 +3,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_raft::engine::Envelope;
-use quorate_raft::{
-    BootId, Config, Draws, Inbox, Links, Memory, Message, Node, NodeId, StartError, TransportGroups,
-    TransportLinks, wire,
-};
-use quorate_transport::{Faulty, FaultyConfig, MemoryNetwork};
+use quorate_raft::config::Draws;
+use quorate_raft::engine::{BootId, Envelope};
+use quorate_raft::error::StartError;
+use quorate_raft::links::{Inbox, Links, TransportGroups, TransportLinks};
+use quorate_raft::storage::Memory;
+use quorate_raft::wire::Message;
+use quorate_raft::{Config, Node, NodeId, wire};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::faulty::{Faulty, FaultyConfig};
 
 pub(super) use crate::driver::cluster::{Journal, command, soon};
 

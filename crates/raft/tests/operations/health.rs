@@ -6,10 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_net::Endpoint;
+use quorate_raft::config::Draws;
 use quorate_raft::handle::Replicated;
+use quorate_raft::links::TransportGroups;
 use quorate_raft::seed::Autopilot;
-use quorate_raft::status::Availability;
-use quorate_raft::{Config, Draws, Event, Handle, Memory, Node, Seed, Storage, TransportGroups};
+use quorate_raft::status::{Availability, Event};
+use quorate_raft::storage::{Memory, Storage};
+use quorate_raft::{Config, Handle, Node, Seed};
 use quorate_transport::MemoryNetwork;
 use tokio::time::{Instant, advance, sleep};
 
@@ -127,7 +130,7 @@ async fn a_removed_voter_that_returns_is_healthy_only_once_it_votes() {
             let disk = cluster.crash(3);
             cluster.start(3, 3, disk).await;
         }
-        cluster.network.mend_all();
+        cluster.network.heal_all();
         cluster.all_healthy().await;
         cluster.crash(2);
         cluster.nodes[&3].propose("").await.unwrap();
@@ -175,7 +178,7 @@ async fn a_spare_that_returns_beside_a_dead_voter_is_healthy_only_once_it_votes(
     cluster.network.isolate(4.into());
     cluster.crash(3);
     sleep(20 * SECOND).await;
-    cluster.network.mend_all();
+    cluster.network.heal_all();
     cluster.all_healthy().await;
     assert!(cluster.nodes[&4].status().voter);
 }

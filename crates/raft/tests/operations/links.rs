@@ -1,8 +1,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quorate_raft::{Bytes, Config, Outcome};
-use quorate_transport::{Faults, LinkQueue};
+use quorate_raft::Config;
+use quorate_raft::error::Outcome;
+use quorate_raft::state_machine::Bytes;
+use quorate_transport::faulty::{Faults, LinkQueue};
 
 use super::fleet::{Fleet, pass, three};
 
@@ -104,7 +106,9 @@ async fn links_without_envelopes_work_in_an_upgraded_cluster() {
 #[cfg(feature = "typed")]
 #[tokio::test(start_paused = true)]
 async fn a_command_that_bincode_would_not_decode_is_refused_before_format_2_1() {
-    use quorate_raft::{Memory, Node, ProposeError, RestoreError, StateMachine, Typed};
+    use quorate_raft::state_machine::{RestoreError, Typed};
+    use quorate_raft::storage::Memory;
+    use quorate_raft::{Node, ProposeError, StateMachine};
 
     #[derive(serde::Serialize, serde::Deserialize)]
     struct Put {
@@ -144,7 +148,7 @@ async fn a_command_that_bincode_would_not_decode_is_refused_before_format_2_1() 
 #[cfg(feature = "typed")]
 #[test]
 fn a_skipped_field_is_refused_even_if_the_rest_would_decode() {
-    use quorate_raft::{Command, Typed};
+    use quorate_raft::state_machine::{Command, Typed};
     use serde::{Deserialize, Serialize};
 
     #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]

@@ -1,7 +1,9 @@
 use std::time::Duration;
 
-use quorate_raft::{AdminError, Change, Config, MemberRole, Members, Misconfiguration, NodeId, ProposeError};
-use quorate_transport::Faults;
+use quorate_raft::error::{AdminError, Misconfiguration};
+use quorate_raft::members::{Change, MemberRole, Members};
+use quorate_raft::{Config, NodeId, ProposeError};
+use quorate_transport::faulty::Faults;
 use tokio::time::Instant;
 
 use super::fleet::{Fleet, command, listed, pass, three};

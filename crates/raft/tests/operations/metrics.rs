@@ -85,7 +85,7 @@ async fn metrics_and_the_log_name_a_replica_until_it_is_repaired() {
     assert_eq!(index(), group[2].status().applied as f64);
     assert!(log.has_error(&["node=2;", "replica=3;", &format!("index={};", group[2].status().applied)]));
 
-    group[1].change_members(quorate_raft::Change::new().add_learner(4, "")).await.unwrap();
+    group[1].change_members(quorate_raft::members::Change::new().add_learner(4, "")).await.unwrap();
     pass(35).await;
     assert_eq!(index(), group[2].status().applied as f64, "another change repairs nothing");
     group.stop(3).await;

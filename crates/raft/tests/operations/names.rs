@@ -5,9 +5,10 @@
 use std::sync::Arc;
 
 use quorate_net::Endpoint;
-use quorate_raft::error::Misconfiguration;
+use quorate_raft::error::{Misconfiguration, StartError};
 use quorate_raft::recovery::{RecoveryError, clone_as, force_recover};
-use quorate_raft::{Config, Memory, Node, StartError};
+use quorate_raft::storage::Memory;
+use quorate_raft::{Config, Node};
 use quorate_transport::{ClusterId, MemoryNetwork};
 
 use super::fleet::{Fleet, Journal, pass, three};

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use quorate_raft::error::{AdminError, Misconfiguration, Outcome};
+use quorate_raft::members::Change;
 use quorate_raft::status::Availability;
-use quorate_raft::{AdminError, Change, Config, Handle, Misconfiguration, Outcome, ProposeError, ReadError};
-use quorate_transport::{Faults, LinkQueue};
+use quorate_raft::{Config, Handle, ProposeError, ReadError};
+use quorate_transport::faulty::{Faults, LinkQueue};
 use tokio::time::{sleep, timeout};
 
 use super::fleet::{Fleet, command, pass, soon, three};

@@ -3,7 +3,11 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use quorate_raft::{Change, Command, Config, Node, ReadError, ReadToken, Typed, force_recover};
+use quorate_raft::members::Change;
+use quorate_raft::recovery::force_recover;
+use quorate_raft::session::ReadToken;
+use quorate_raft::state_machine::{Command, Typed};
+use quorate_raft::{Config, Node, ReadError};
 use tokio::time::{Instant, sleep};
 
 use super::fleet::{Fleet, Journal, pass, three};

@@ -1,7 +1,9 @@
 use proptest::prelude::*;
-use quorate_raft::{
-    Backup, Change, Memory, Misconfiguration, RecoveryError, StartError, StopReason, force_recover,
-};
+use quorate_raft::error::{Misconfiguration, StartError};
+use quorate_raft::members::Change;
+use quorate_raft::recovery::{Backup, RecoveryError, force_recover};
+use quorate_raft::status::StopReason;
+use quorate_raft::storage::Memory;
 
 use super::fleet::{Fleet, listed, pass, soon, three};
 
@@ -123,7 +125,7 @@ async fn a_partitioned_old_majority_is_fenced_when_it_returns() {
     force_recover(fleet.disks[&1].clone(), 1).unwrap();
     fleet.start([1]).await;
     fleet.write(1).await;
-    fleet.network.mend_all();
+    fleet.network.heal_all();
     for id in [2, 3] {
         assert!(matches!(
             soon(fleet[id].stopped()).await,

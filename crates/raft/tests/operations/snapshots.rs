@@ -1,8 +1,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quorate_raft::{Bytes, Config};
-use quorate_transport::Faults;
+use quorate_raft::Config;
+use quorate_raft::state_machine::Bytes;
+use quorate_transport::faulty::Faults;
 use tokio::time::Instant;
 
 use super::fleet::{Fleet, pass, soon, three};

@@ -7,9 +7,13 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_driver::simulation::{self, DiskStall};
 use quorate_raft::handle::{Handle, Replicated};
+use quorate_raft::members::Change;
+use quorate_raft::state_machine::RestoreError;
 use quorate_raft::status::Availability;
-use quorate_raft::{Change, Config, Memory, Node, RestoreError, StateMachine};
-use quorate_transport::{Faults, MemoryNetwork};
+use quorate_raft::storage::Memory;
+use quorate_raft::{Config, Node, StateMachine};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::faulty::Faults;
 use tokio::time::{advance, sleep, timeout};
 
 use super::fleet::{Fleet, command, pass, three};
@@ -73,7 +77,7 @@ async fn a_leader_stays_while_its_followers_cannot_elect_another() {
     let [leader, a, b] = fleet.roles();
     fleet.network.cut_one_way(a.into(), b.into());
     assert!(refusal(&fleet, leader).await.contains("do not reach each other"));
-    fleet.network.mend_all();
+    fleet.network.heal_all();
     fleet[leader].safe_to_stop().await.unwrap();
 }
 
@@ -110,7 +114,7 @@ async fn a_follower_that_its_leader_does_not_hear_is_unhealthy() {
     fleet.network.cut_one_way(follower.into(), leader.into());
     pass(7).await;
     assert_eq!(fleet[follower].status().availability, Availability::LeaderUnreachable);
-    fleet.network.mend_all();
+    fleet.network.heal_all();
     pass(1).await;
     assert_eq!(fleet[follower].health(), Ok(()));
 }

@@ -1,6 +1,10 @@
 //! Two clusters that meet: which one stops, if any.
 
-use quorate_raft::{AdminError, Change, Config, Memory, Misconfiguration, StopReason};
+use quorate_raft::Config;
+use quorate_raft::error::{AdminError, Misconfiguration};
+use quorate_raft::members::Change;
+use quorate_raft::status::StopReason;
+use quorate_raft::storage::Memory;
 
 use super::fleet::{Fleet, pass, soon, three};
 
@@ -62,7 +66,7 @@ async fn a_partitioned_old_majority_is_fenced_by_a_restore_under_a_new_id() {
     fleet.network.isolate(4.into());
     start(&mut fleet, new_list, [4]).await;
     pass(20).await;
-    fleet.network.mend_all();
+    fleet.network.heal_all();
     assert_fenced(&fleet, &[2, 3]).await;
 }
 
@@ -93,7 +97,7 @@ async fn a_copy_that_was_added_as_a_member_does_not_stop_the_original() {
     fleet[1].change_members(Change::new().add_learner(4, "")).await.unwrap();
     pass(1).await;
     (1..=3).for_each(|id| fleet.kill(id));
-    fleet.network.mend_all();
+    fleet.network.heal_all();
     start(&mut fleet, three, [2, 3]).await;
     pass(20).await;
     fleet.kill(4);

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_net::{ClusterId, Endpoint};
-use quorate_raft::{
-    Bytes, Change, Config, Event, MemberRole, Memory, Misconfiguration, Node, Outcome, RestoreError,
-    StateMachine,
-};
+use quorate_raft::error::{Misconfiguration, Outcome};
+use quorate_raft::members::{Change, MemberRole};
+use quorate_raft::state_machine::{Bytes, RestoreError};
+use quorate_raft::status::Event;
+use quorate_raft::storage::Memory;
+use quorate_raft::{Config, Node, StateMachine};
 use quorate_transport::{MemoryNetwork, Transport};
 
 use super::fleet::soon;
@@ -236,7 +238,7 @@ async fn old_nodes_find_a_restore_under_a_new_id_at_a_voters_address() {
     for node in old {
         let reason = soon(node.stopped()).await;
         assert!(
-            matches!(reason, quorate_raft::StopReason::Misconfigured(Misconfiguration::Fenced)),
+            matches!(reason, quorate_raft::status::StopReason::Misconfigured(Misconfiguration::Fenced)),
             "{reason}"
         );
     }

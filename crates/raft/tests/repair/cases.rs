@@ -1,5 +1,7 @@
-use quorate_raft::{Change, Event, Handle, Log, Node};
-use quorate_wal::Disk;
+use quorate_raft::members::Change;
+use quorate_raft::status::Event;
+use quorate_raft::{Handle, Log, Node};
+use quorate_wal::disk::Disk;
 use tokio::time::sleep;
 
 use super::list::{DATABASE, List};
@@ -312,7 +314,7 @@ async fn a_plain_log_marks_its_end_when_idle_and_retires_a_segment_that_its_scru
     let end = std::fs::read(&segment).unwrap().iter().rposition(|byte| *byte != 0).unwrap();
     sleep(SECOND).await;
     let file = std::fs::File::options().write(true).open(segment).unwrap();
-    quorate_wal::File::write_at(&file, &[0; 512], end as u64).unwrap();
+    quorate_wal::disk::File::write_at(&file, &[0; 512], end as u64).unwrap();
 
     let names = std::fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().file_name());
     for name in names.filter(|name| !name.to_string_lossy().ends_with(".new")) {

@@ -4,10 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::{Buf, Bytes};
+use quorate_raft::config::Draws;
 use quorate_raft::error::ReadError;
+use quorate_raft::links::TransportGroups;
+use quorate_raft::state_machine::RestoreError;
 use quorate_raft::status::Availability;
-use quorate_raft::{Config, Draws, Memory, Node, RestoreError, StateMachine, TransportGroups};
-use quorate_transport::{Faults, Faulty, MemoryNetwork};
+use quorate_raft::storage::Memory;
+use quorate_raft::{Config, Node, StateMachine};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::faulty::{Faults, Faulty};
 use tokio::time::{advance, sleep, timeout};
 
 use super::SECOND;
@@ -112,7 +117,7 @@ async fn lost_messages_do_not_end_the_wait() {
             group.network.cut_one_way(3.into(), 1.into());
             sleep(4 * SECOND).await;
             assert_ne!(node.status().availability, Availability::Ready);
-            group.network.mend_all();
+            group.network.heal_all();
         }
         assert_eq!(first_answer(&node).await, Ok(1), "seed {seed}");
     }
@@ -166,7 +171,7 @@ async fn a_call_that_is_cancelled_during_the_wait_holds_up_no_other() {
     group.network.cut_one_way(3.into(), 1.into());
     let node = group.restart(3, Counter(0, None, 0)).await;
     assert!(timeout(SECOND, async { tokio::join!(node.propose(""), node.read(|_| ())) }).await.is_err());
-    group.network.mend_all();
+    group.network.heal_all();
     node.propose("").await.unwrap();
     assert!(matches!(first_answer(&node).await, Ok(2 | 3)));
     assert_eq!(node.waiting(), 0);
@@ -182,7 +187,7 @@ async fn a_replica_that_no_other_confirms_is_disputed_until_a_quorum_returns() {
         node.transfer_leadership(1).await.unwrap();
         sleep(10 * SECOND).await;
         assert!(node.status().is_disputed && !group.members[&2].0.status().is_disputed);
-        group.network.mend_all();
+        group.network.heal_all();
         sleep(10 * SECOND).await;
         assert_eq!((first_answer(&node).await, node.status().is_disputed), (Ok(1), false));
     }
@@ -211,10 +216,10 @@ async fn an_unconfirmed_leader_leaves_the_snapshots_to_another() {
     node.transfer_leadership(3).await.unwrap();
     node.propose("").await.unwrap();
     node.snapshot().await.unwrap();
-    group.network.mend_all();
+    group.network.heal_all();
     [1, 2].into_iter().for_each(|id| group.network.isolate(id.into()));
     sleep(20 * SECOND).await;
-    group.network.mend_all();
+    group.network.heal_all();
     sleep(20 * SECOND).await;
     for (node, ..) in group.members.values() {
         assert_eq!(first_answer(node).await, Ok(2));

@@ -1,10 +1,11 @@
 //! Replicas that all differ, and the operator's choice between them.
 
 use futures_util::StreamExt;
+use quorate_raft::Handle;
 use quorate_raft::error::AdminError;
 use quorate_raft::handle::Replicated;
 use quorate_raft::recovery::Backup;
-use quorate_raft::{Event, Handle};
+use quorate_raft::status::Event;
 use tokio::time::{sleep, timeout};
 
 use super::steps::*;

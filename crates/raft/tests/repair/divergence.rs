@@ -1,9 +1,9 @@
 //! Replicas whose states differ.
 
 use futures_util::StreamExt;
+use quorate_raft::Handle;
 use quorate_raft::error::{ProposeError, ReadError};
-use quorate_raft::status::Availability;
-use quorate_raft::{Event, Handle};
+use quorate_raft::status::{Availability, Event};
 use tokio::time::{sleep, timeout};
 
 use super::steps::*;

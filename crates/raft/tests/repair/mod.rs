@@ -14,10 +14,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_raft::error::StartError;
 use quorate_raft::seed::Autopilot;
-use quorate_raft::{Config, Handle, Log, Node, NodeId, Seed, StartError};
+use quorate_raft::{Config, Handle, Log, Node, NodeId, Seed};
 use quorate_sim::driver::{Boot, Program};
-use quorate_wal::{CrashFates, SimulatedDisk};
+use quorate_wal::SimulatedDisk;
+use quorate_wal::simulated::CrashFates;
 use tokio::time::sleep;
 
 use self::list::List;

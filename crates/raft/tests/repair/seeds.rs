@@ -8,7 +8,8 @@ use std::rc::Rc;
 use quorate_core::Rng;
 use quorate_sim::driver::{self, Plan};
 use quorate_sim::{Faults, Seeds, Violation};
-use quorate_wal::{Disk, SimulatedDisk};
+use quorate_wal::SimulatedDisk;
+use quorate_wal::disk::Disk;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 

@@ -1,10 +1,11 @@
 //! One interface to the crate's two sans-IO nodes, for the tests that drive one by hand.
 
 use quorate_core::{BootId, Core, Time};
-use quorate_raft::engine::{Engine, EngineInput, EngineOutput};
+use quorate_raft::Config;
+use quorate_raft::engine::{Engine, EngineInput, EngineOutput, Input, Output};
+use quorate_raft::legacy::Raft;
 use quorate_raft::status::Status;
 use quorate_raft::storage::Recovered;
-use quorate_raft::{Config, Input, Output, Raft};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Kind {

@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, Time};
-use quorate_raft::engine::{EngineInput, EngineOutput, Envelope};
-use quorate_raft::{
-    Committed, Config, Entry, EntryPayload, Event, Input, Memory, Output, Payload, ProposalId, ReadId,
-    Snapshot, Storage, Write, WriteId,
+use quorate_raft::Config;
+use quorate_raft::engine::{
+    Committed, EngineInput, EngineOutput, Envelope, Input, Output, ProposalId, ReadId,
 };
+use quorate_raft::status::Event;
+use quorate_raft::storage::{Entry, EntryPayload, Memory, Snapshot, Storage, Write, WriteId};
+use quorate_raft::wire::Payload;
 
 use super::any_core::{AnyCore, Kind};
 

@@ -7,7 +7,7 @@ use crate::error::ConfigError;
 use crate::rate::Rate;
 
 /// Additive increase, multiplicative decrease (Chiu and Jain, 1989), for an
-/// [`AdaptiveLimiter`](crate::AdaptiveLimiter).
+/// [`AdaptiveLimiter`](crate::adaptive_concurrency::AdaptiveLimiter).
 ///
 /// A success raises the limit by one and a drop scales it down. Use it when failures are the only reliable
 /// overload signal.
@@ -27,7 +27,7 @@ use crate::rate::Rate;
 /// assert_eq!(aimd.limit(), 20);
 /// aimd.sample(&LimitSample { dropped: true, ..success });
 /// assert_eq!(aimd.limit(), 18); // 90 % of 20
-/// # Ok::<(), quorate_resilience::ConfigError>(())
+/// # Ok::<(), quorate_resilience::error::ConfigError>(())
 /// ```
 #[derive(Clone, Debug)]
 pub struct Aimd {

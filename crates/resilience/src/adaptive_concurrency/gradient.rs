@@ -7,7 +7,7 @@ use crate::error::ConfigError;
 use crate::rate::Rate;
 
 /// The Gradient2 algorithm of Netflix's concurrency-limits, for an
-/// [`AdaptiveLimiter`](crate::AdaptiveLimiter).
+/// [`AdaptiveLimiter`](crate::adaptive_concurrency::AdaptiveLimiter).
 ///
 /// It shrinks the limit in proportion to how far a call's latency exceeds the long-term average.
 ///
@@ -33,7 +33,7 @@ use crate::rate::Rate;
 /// assert!(gradient.limit() > 100, "steady latency raises the limit");
 /// (0..10).for_each(|_| gradient.sample(&call(50)));
 /// assert!(gradient.limit() < 100, "rising latency lowers it");
-/// # Ok::<(), quorate_resilience::ConfigError>(())
+/// # Ok::<(), quorate_resilience::error::ConfigError>(())
 /// ```
 #[doc(alias("Gradient2"))]
 #[derive(Clone, Debug)]

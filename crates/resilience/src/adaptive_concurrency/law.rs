@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-/// A concurrency-limit algorithm for an [`AdaptiveLimiter`](crate::AdaptiveLimiter). Implementations need no
+/// A concurrency-limit algorithm for an [`AdaptiveLimiter`](crate::adaptive_concurrency::AdaptiveLimiter). Implementations need no
 /// clock or lock.
 #[doc(alias("limit algorithm"))]
 pub trait LimitLaw {

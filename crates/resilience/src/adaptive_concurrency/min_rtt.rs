@@ -10,7 +10,7 @@ use crate::error::ConfigError;
 use crate::rate::Rate;
 
 /// The gradient controller of Envoy's adaptive concurrency filter, for an
-/// [`AdaptiveLimiter`](crate::AdaptiveLimiter).
+/// [`AdaptiveLimiter`](crate::adaptive_concurrency::AdaptiveLimiter).
 ///
 /// It periodically measures a baseline latency at low concurrency. After each window the limit becomes
 /// `limit * g + sqrt(limit * g)`. Here `g` is the baseline plus a buffer, divided by the window's median
@@ -37,7 +37,7 @@ use crate::rate::Rate;
 /// assert_eq!((min_rtt.baseline().as_millis(), min_rtt.limit()), (10, 3));
 /// (5..15).for_each(|n| min_rtt.sample(&call(n))); // One window at the baseline latency.
 /// assert_eq!(min_rtt.limit(), 5);
-/// # Ok::<(), quorate_resilience::ConfigError>(())
+/// # Ok::<(), quorate_resilience::error::ConfigError>(())
 /// ```
 #[derive(Clone, Debug)]
 pub struct MinRtt {

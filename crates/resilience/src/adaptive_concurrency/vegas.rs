@@ -6,7 +6,7 @@ use super::{LimitLaw, LimitSample};
 use crate::error::ConfigError;
 
 /// TCP Vegas (Brakmo and Peterson, 1995) as adapted by Netflix's concurrency-limits, for an
-/// [`AdaptiveLimiter`](crate::AdaptiveLimiter).
+/// [`AdaptiveLimiter`](crate::adaptive_concurrency::AdaptiveLimiter).
 ///
 /// It estimates the server's queue length from how far latency exceeds the minimum seen. Let
 /// `L = max(1, floor(log10(limit)))`. A queue of at most `L` adds `6 * L` to the limit, and one below `3 * L`
@@ -33,7 +33,7 @@ use crate::error::ConfigError;
 /// assert_eq!(vegas.limit(), 26);
 /// vegas.sample(&call(20)); // Twice the baseline: an estimated queue of 13 calls.
 /// assert_eq!(vegas.limit(), 25);
-/// # Ok::<(), quorate_resilience::ConfigError>(())
+/// # Ok::<(), quorate_resilience::error::ConfigError>(())
 /// ```
 #[derive(Clone, Debug)]
 pub struct Vegas {

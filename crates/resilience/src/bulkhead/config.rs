@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::LIMIT_MAX;
 use crate::error::ConfigError;
 
-/// Configuration for a [`Bulkhead`](crate::Bulkhead).
+/// Configuration for a [`Bulkhead`](crate::bulkhead::Bulkhead).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BulkheadConfig {
     /// Maximum calls in flight, 1 to 2^31 - 1. Size it as throughput times latency (Little's law).

@@ -94,7 +94,7 @@ impl Bulkhead {
 /// assert_eq!((first?, second?), (1, 0));
 /// # Ok(()) }
 /// ```
-#[doc(alias("wait queue", "BulkheadLine"))]
+#[doc(alias("wait queue"))]
 #[derive(Clone)]
 pub struct QueuedBulkhead(Arc<Bulkhead>);
 

@@ -9,9 +9,9 @@ use crate::clock::step::SteadyTime;
 /// An adaptive client-side send rate: CUBIC (RFC 9438) applied to requests, as in the AWS SDKs' adaptive
 /// mode.
 ///
-/// It delays nothing until the server first throttles the client. [`CubicLimiter`](crate::CubicLimiter) is
+/// It delays nothing until the server first throttles the client. [`CubicLimiter`](crate::client_throttle::CubicLimiter) is
 /// the thread-safe form. The arithmetic uses `libm`, so results match across platforms. See
-/// [`Clock`](crate::Clock) for clock steps.
+/// [`Clock`](crate::clock::Clock) for clock steps.
 ///
 /// ```
 /// use std::time::Duration;

@@ -15,7 +15,7 @@ use super::Clock;
 ///
 /// On `wasm32-unknown-unknown`, reading it panics; implement [`Clock`] with the host's time instead.
 ///
-/// It is not a [`Timer`](crate::Timer). For async pipelines use `TokioClock` (feature `tokio`).
+/// It is not a [`Timer`](crate::clock::Timer). For async pipelines use `TokioClock` (feature `tokio`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct SystemClock;
 

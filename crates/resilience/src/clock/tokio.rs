@@ -10,7 +10,7 @@ use super::{Clock, Timer};
 
 /// Tokio's clock and timers. It respects `tokio::time::pause`.
 ///
-/// Instances from [`new`](Self::new) agree with each other, and with [`SystemClock`](crate::SystemClock)
+/// Instances from [`new`](Self::new) agree with each other, and with [`SystemClock`](crate::clock::SystemClock)
 /// unless Tokio's time has been paused.
 #[derive(Clone, Copy, Debug)]
 pub struct TokioClock {

@@ -38,7 +38,7 @@ pub struct Config {
     pub deadline: Duration,
     /// How many active keys this node tracks: 1 to 2^28. Default: 65,536.
     ///
-    /// A new key is rejected with [`RejectedBy::TooManyKeys`](crate::RejectedBy::TooManyKeys) if the node
+    /// A new key is rejected with [`RejectedBy::TooManyKeys`](crate::error::RejectedBy::TooManyKeys) if the node
     /// that checks it, or its owner, has no room. A key stays active on its owner until its burst has
     /// refilled, and on a node that checks it for 2 s or more. It takes about 400 bytes.
     #[cfg_attr(feature = "serde", serde(default = "default_keys"))]

@@ -60,11 +60,11 @@ impl DistributedLimiter {
     ///
     /// # Errors
     ///
-    /// - [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited) with the time until this node expects a
+    /// - [`RejectedBy::RateLimited`](crate::error::RejectedBy::RateLimited) with the time until this node expects a
     ///   permit.
-    /// - [`RejectedBy::TooManyKeys`](crate::RejectedBy::TooManyKeys) if the key is new, and this node or the
+    /// - [`RejectedBy::TooManyKeys`](crate::error::RejectedBy::TooManyKeys) if the key is new, and this node or the
     ///   key's owner already tracks [`Config::keys`] keys.
-    /// - [`RejectedBy::QueueFull`](crate::RejectedBy::QueueFull) if 65,536 checks of this key already wait.
+    /// - [`RejectedBy::QueueFull`](crate::error::RejectedBy::QueueFull) if 65,536 checks of this key already wait.
     ///
     /// # Cancel safety
     ///

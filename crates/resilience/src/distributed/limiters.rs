@@ -72,7 +72,7 @@ impl Limiters {
     }
 
     /// Returns the limiter of this name, and creates it on the first call. `config` can be a
-    /// [`Quota`](crate::Quota).
+    /// [`Quota`](crate::rate_limit::Quota).
     ///
     /// Create it on all members, also on those that make no checks, because each owns some keys. It lasts as
     /// long as this `Limiters` runs.

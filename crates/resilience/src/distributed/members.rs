@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate_core::{InvalidConfig, NodeId};
-use quorate_ring::{KeyHash, Ring};
+use quorate_ring::Ring;
+use quorate_ring::hashing::KeyHash;
 
 pub(super) struct Members {
     local: NodeId,

@@ -28,9 +28,9 @@ use crate::retry::RetryBudget;
 /// | `quorate_resilience_timeouts_total` | counter | `policy` |
 /// | `quorate_resilience_hedges_total` | counter | `policy`, `ending`: made, refused, won |
 /// | `quorate_resilience_fallbacks_total` | counter | `policy` |
-/// | `quorate_resilience_rejections_total` | counter | `policy`, `reason`: [`RejectedBy`](crate::RejectedBy) in snake case, such as `queue_full` |
+/// | `quorate_resilience_rejections_total` | counter | `policy`, `reason`: [`RejectedBy`](crate::error::RejectedBy) in snake case, such as `queue_full` |
 /// | `quorate_resilience_pause_seconds` | histogram | `policy` |
-/// | `quorate_resilience_warnings_total` | counter: [stage warnings](crate::StageWarning) | `policy` |
+/// | `quorate_resilience_warnings_total` | counter: [stage warnings](crate::pipeline::StageWarning) | `policy` |
 ///
 /// A circuit breaker can be shared by pipelines, so it reports separately through
 /// [`breaker_listener`](Self::breaker_listener). Measuring latency adds one clock read per call.

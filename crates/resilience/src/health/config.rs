@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::error::ConfigError;
 use crate::rate::Rate;
 
-/// Configuration for [`Health`](crate::Health) and [`SharedHealth`](crate::SharedHealth).
+/// Configuration for [`Health`](crate::health::Health) and [`SharedHealth`](crate::health::SharedHealth).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HealthConfig {
     /// Active health checks, enabled by default. With `None`, endpoints are usable unless ejected.
@@ -59,7 +59,7 @@ pub struct OutlierConfig {
     ///
     /// Repeated ejections last one, two, three times as long, up to `eject_max`. Each healthy interval
     /// (`every`) that the endpoint spends wholly in service takes one step back. Active checks can end an
-    /// ejection sooner; see [`Health`](crate::Health#guarantees).
+    /// ejection sooner; see [`Health`](crate::health::Health#guarantees).
     pub eject_for: Duration,
     /// Maximum ejection time, up to 1 day. Default: 5 minutes.
     pub eject_max: Duration,

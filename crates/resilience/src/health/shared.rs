@@ -12,7 +12,7 @@ use super::running_checks::RunningChecks;
 use super::{Health, HealthConfig, HealthQuestion, HealthView, Readiness, ReadinessPublisher};
 use crate::clock::Timer;
 use crate::error::ConfigError;
-use crate::readiness;
+use crate::health::readiness;
 use crate::sync::{Mutex, hold};
 
 /// A cloneable handle to [`Health`], with a [`HealthDriver`] that runs the health checks and publishes the

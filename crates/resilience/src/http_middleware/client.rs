@@ -78,7 +78,7 @@ const ATTEMPTS: u32 = 3;
 /// | hyper with a body that is `Clone` | this one | [`CallError`] |
 ///
 /// In the last form, the proof is hyper's own connection error, a bare `io::Error` of kind
-/// `ConnectionRefused`, or [`NotSent`](crate::NotSent). A service between this layer and hyper must keep the
+/// `ConnectionRefused`, or [`NotSent`](crate::error::NotSent). A service between this layer and hyper must keep the
 /// request's extensions.
 #[doc(alias("retry", "Retry-After"))]
 #[derive(Clone, Debug)]

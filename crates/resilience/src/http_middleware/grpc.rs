@@ -12,7 +12,7 @@ use crate::pipeline::{CallError, CallErrorKind, Judge, Verdict};
 use crate::retry::Failure;
 
 /// A result classifier for the methods of a generated tonic client, for
-/// [`Call::classify_with`](crate::Call::classify_with).
+/// [`Call::classify_with`](crate::pipeline::Call::classify_with).
 ///
 /// It classifies the server's status as [`ByStatus`](super::ByStatus) does, and obeys
 /// `grpc-retry-pushback-ms`. So `NOT_FOUND` is not retried, and is a success for a circuit breaker. A broken

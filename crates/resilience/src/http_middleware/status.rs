@@ -11,7 +11,7 @@ use crate::retry::{Failure, Hint};
 use crate::route::{Answer, Standing};
 
 /// A result classifier for HTTP and gRPC responses, for
-/// [`PipelineLayer::classify`](crate::PipelineLayer::classify).
+/// [`PipelineLayer::classify`](crate::middleware::PipelineLayer::classify).
 ///
 /// | HTTP status | gRPC status | Verdict |
 /// |---|---|---|

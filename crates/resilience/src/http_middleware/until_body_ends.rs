@@ -23,7 +23,7 @@ use crate::pipeline::{Call, Operation, Pipeline};
 /// create it. The response body becomes a [`GuardedBody`], which axum, hyper and tonic accept.
 ///
 /// Bulkheads, load-shedding queues and adaptive limits hold their permits for the body; see
-/// [`Gate::keep`](crate::Gate::keep). Timeouts, latency samples and circuit-breaker probes still end at the
+/// [`Gate::keep`](crate::pipeline::Gate::keep). Timeouts, latency samples and circuit-breaker probes still end at the
 /// response head, so a long download neither times out nor lowers an adaptive limit.
 ///
 /// A connection that was upgraded, such as a WebSocket, does not count. A response that is classified as a

@@ -43,7 +43,7 @@ use crate::turns::Turns;
 /// # Cost
 ///
 /// 16 KiB plus the queue. Entering, polling and leaving each take a short lock.
-#[doc(alias("load shedding", "load_shedding", "LoadShed", "ShedLine"))]
+#[doc(alias("load shedding", "load_shedding", "LoadShed"))]
 pub struct LoadShedder {
     shared: Mutex<Shared>,
     service_time: Quantile,

@@ -15,7 +15,7 @@ use crate::fallback::FallbackCall;
 use crate::pipeline::{CallError, Judge, Pipeline};
 
 /// A tower layer with a fallback, created by
-/// [`PipelineLayer::with_fallback`](crate::PipelineLayer::with_fallback).
+/// [`PipelineLayer::with_fallback`](crate::middleware::PipelineLayer::with_fallback).
 #[derive(Clone)]
 pub struct FallbackLayer<L, F> {
     inner: L,

@@ -18,8 +18,8 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// | The last attempt | `source` |
 /// |---|---|
 /// | failed | the operation's error |
-/// | was rejected, for example by a circuit breaker | [`Rejected`](crate::Rejected) |
-/// | timed out | [`TimeoutElapsed`](crate::TimeoutElapsed) |
+/// | was rejected, for example by a circuit breaker | [`Rejected`](crate::error::Rejected) |
+/// | timed out | [`TimeoutElapsed`](crate::pipeline::TimeoutElapsed) |
 ///
 /// ```
 /// use std::{error::Error, io};

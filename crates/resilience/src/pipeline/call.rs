@@ -316,7 +316,7 @@ where
     /// # Ok(())
     /// # }
     /// ```
-    #[doc(alias("retry_if", "judged"))]
+    #[doc(alias("retry_if"))]
     pub fn classify<J2>(self, judge: J2) -> Call<P, C, Op, J2>
     where
         J2: Fn(&Result<Op::Output, Op::Error>) -> Verdict,
@@ -324,9 +324,8 @@ where
         self.classify_with(judge)
     }
 
-    /// Sets any [`Judge`], such as [`ByCallError`](crate::ByCallError), as the result classifier. For
+    /// Sets any [`Judge`], such as [`ByCallError`](crate::pipeline::ByCallError), as the result classifier. For
     /// closures, [`classify`](Self::classify) infers the argument type.
-    #[doc(alias = "judged_by")]
     pub fn classify_with<J2>(self, judge: J2) -> Call<P, C, Op, J2>
     where
         J2: Judge<Op::Output, Op::Error>,
@@ -335,27 +334,9 @@ where
         Call { request, hedges, race, sleep, sleep_until, op, judge, phase, settled, earlier, flow }
     }
 
-    #[doc(hidden)]
-    #[deprecated(since = "TBD", note = "renamed to `classify`")]
-    pub fn judged<J2>(self, judge: J2) -> Call<P, C, Op, J2>
-    where
-        J2: Fn(&Result<Op::Output, Op::Error>) -> Verdict,
-    {
-        self.classify(judge)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "TBD", note = "renamed to `classify_with`")]
-    pub fn judged_by<J2>(self, judge: J2) -> Call<P, C, Op, J2>
-    where
-        J2: Judge<Op::Output, Op::Error>,
-    {
-        self.classify_with(judge)
-    }
-
-    /// Runs the call and, if it fails, a fallback, such as a [`LastGood`](crate::LastGood) lookup.
+    /// Runs the call and, if it fails, a fallback, such as a [`LastGood`](crate::fallback::LastGood) lookup.
     ///
-    /// The fallback also runs for [`CallErrorKind::BadAnswer`](crate::CallErrorKind::BadAnswer). It declines
+    /// The fallback also runs for [`CallErrorKind::BadAnswer`](crate::pipeline::CallErrorKind::BadAnswer). It declines
     /// by returning the error. To cover all calls, use [`Pipeline::with_fallback`].
     ///
     /// # Cancel safety

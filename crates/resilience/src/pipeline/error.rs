@@ -127,7 +127,7 @@ impl<E> CallError<E> {
     }
 
     /// Boxes the operation's error, so that [`source`](Error::source) returns its real causes, which can be
-    /// downcast. [`BoxCallError`](crate::BoxCallError) also puts the operation's error itself in the chain.
+    /// downcast. [`BoxCallError`](crate::pipeline::BoxCallError) also puts the operation's error itself in the chain.
     ///
     /// ```
     /// use quorate_resilience::clock::SystemClock;
@@ -185,7 +185,7 @@ impl<E> CallError<E> {
         self.caller
     }
 
-    /// Returns the deadline set by [`Call::until`](crate::Call::until), for use by a fallback. Stage timeouts
+    /// Returns the deadline set by [`Call::until`](crate::pipeline::Call::until), for use by a fallback. Stage timeouts
     /// are not included.
     pub fn deadline(&self) -> Deadline {
         self.deadline
@@ -312,7 +312,7 @@ impl<E: fmt::Debug> fmt::Debug for CallError<E> {
 /// | failed with another type | its causes as text, from its `{:#}` form (anyhow) or its `Debug` form (hyper, thiserror) |
 ///
 /// The last row follows from `E` not having to implement `Error`. Convert to a
-/// [`BoxCallError`](crate::BoxCallError) to downcast any operation's error and all its causes.
+/// [`BoxCallError`](crate::pipeline::BoxCallError) to downcast any operation's error and all its causes.
 impl<E: fmt::Debug + fmt::Display + 'static> Error for CallError<E> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match &self.last.kind {

@@ -21,7 +21,7 @@ impl<C> Pipeline<C> {
     ///
     /// The fallback runs once, after retries, for any error, including rejections and
     /// [`CallErrorKind::BadAnswer`]. Circuit breakers and budgets still see the failures. It returns a
-    /// substitute, for example from [`LastGood`](crate::LastGood), or declines by returning the error. The
+    /// substitute, for example from [`LastGood`](crate::fallback::LastGood), or declines by returning the error. The
     /// error carries the caller and the deadline.
     ///
     /// ```
@@ -235,7 +235,6 @@ where
     }
 
     /// Sets a closure as the result classifier; see [`Call::classify`].
-    #[doc(alias = "judged")]
     pub fn classify<J2>(self, judge: J2) -> FallbackCall<P, C, Op, J2, F, Fut>
     where
         J2: Fn(&Result<Op::Output, Op::Error>) -> Verdict,
@@ -244,30 +243,11 @@ where
     }
 
     /// Sets any [`Judge`] as the result classifier; see [`Call::classify_with`].
-    #[doc(alias = "judged_by")]
     pub fn classify_with<J2>(self, judge: J2) -> FallbackCall<P, C, Op, J2, F, Fut>
     where
         J2: Judge<Op::Output, Op::Error>,
     {
         FallbackCall::new(self.call.classify_with(judge), self.fallback)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "TBD", note = "renamed to `classify`")]
-    pub fn judged<J2>(self, judge: J2) -> FallbackCall<P, C, Op, J2, F, Fut>
-    where
-        J2: Fn(&Result<Op::Output, Op::Error>) -> Verdict,
-    {
-        self.classify(judge)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "TBD", note = "renamed to `classify_with`")]
-    pub fn judged_by<J2>(self, judge: J2) -> FallbackCall<P, C, Op, J2, F, Fut>
-    where
-        J2: Judge<Op::Output, Op::Error>,
-    {
-        self.classify_with(judge)
     }
 }
 

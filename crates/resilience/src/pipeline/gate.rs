@@ -131,14 +131,16 @@ pub trait Gate: Send + Sync + 'static {
         GateKind::Other
     }
 
-    /// Whether an answer that is not a failure is reported as a success. It is not part of the API.
-    #[doc(hidden)]
+    /// Whether the policy measures the share of calls that fail. It then gets a [`Verdict::IGNORE`] as a
+    /// success, because the server has answered. By default, only a circuit breaker does.
+    ///
+    /// [`Verdict::IGNORE`]: crate::Verdict::IGNORE
     fn measures_failure_rate(&self) -> bool {
         self.kind() == GateKind::Breaker
     }
 
     /// Returns the address of the underlying policy, used to detect
-    /// [`StageError::SameGateTwice`](crate::StageError::SameGateTwice). Wrappers should override it.
+    /// [`StageError::SameGateTwice`](crate::pipeline::StageError::SameGateTwice). Wrappers should override it.
     fn place(&self) -> *const () {
         std::ptr::from_ref(self).cast()
     }
@@ -230,7 +232,7 @@ impl Gate for Breaker {
 }
 
 /// Each call takes one permit. A call that does not start is refunded as by
-/// [`Reservation::cancel`](crate::Reservation::cancel).
+/// [`Reservation::cancel`](crate::rate_limit::Reservation::cancel).
 impl Gate for RateLimiter {
     fn enter(&self, now: Time) -> Result<Pass, Rejected> {
         let (wait, ticket) = self.take_one(now, Duration::ZERO)?;
@@ -278,7 +280,7 @@ sliding_gate!(SlidingCounter);
 sliding_gate!(SlidingLog);
 
 /// Each call holds a permit in partition [`Caller::tenant`], or in the last if that is out of range.
-/// [`QueuedBulkhead`](crate::QueuedBulkhead) adds waiting.
+/// [`QueuedBulkhead`](crate::bulkhead::QueuedBulkhead) adds waiting.
 ///
 /// The permit is released when the call's future completes. To cover a streamed HTTP body, use a layer's
 /// `until_body_ends` (feature `http`).

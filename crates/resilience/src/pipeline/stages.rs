@@ -23,7 +23,7 @@ use crate::timeout::AdaptiveTimeout;
 ///
 /// Stages before [`retry`](Self::retry) apply to the whole call, and those after it to each attempt. Stages
 /// after [`hedge`](Self::hedge) apply to each concurrent request. Pipelines can share policies if their
-/// clocks have the same origin; see [`Clock::now`](crate::Clock::now).
+/// clocks have the same origin; see [`Clock::now`](crate::clock::Clock::now).
 ///
 /// ```
 /// use std::{sync::Arc, time::Duration};
@@ -79,7 +79,7 @@ impl Stages {
     /// after.
     ///
     /// It can cancel only an async operation that yields. An operation that blocks its thread must check
-    /// [`CallContext::deadline`](crate::CallContext::deadline).
+    /// [`CallContext::deadline`](crate::pipeline::CallContext::deadline).
     ///
     /// ```
     /// use std::{sync::Arc, time::Duration};
@@ -142,7 +142,7 @@ impl Stages {
     /// Adds a circuit breaker.
     ///
     /// By default it counts any `Err`. Classify callers' bad requests with
-    /// [`Call::classify`](crate::Call::classify), or one caller can open the circuit for all.
+    /// [`Call::classify`](crate::pipeline::Call::classify), or one caller can open the circuit for all.
     ///
     /// ```
     /// use std::sync::Arc;
@@ -182,17 +182,9 @@ impl Stages {
     ///
     /// [`BulkheadConfig::queue`](crate::bulkhead::BulkheadConfig::queue) bounds the queue. A
     /// [`timeout`](Self::timeout) before this stage bounds the wait.
-    #[doc(alias = "bulkhead_line")]
     #[must_use]
     pub fn queued_bulkhead(self, bulkhead: Arc<Bulkhead>) -> Self {
         self.gate("bulkhead line", Arc::new(QueuedBulkhead::new(bulkhead)))
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "TBD", note = "renamed to `queued_bulkhead`")]
-    #[must_use]
-    pub fn bulkhead_line(self, bulkhead: Arc<Bulkhead>) -> Self {
-        self.queued_bulkhead(bulkhead)
     }
 
     /// Adds a rate limiter that queues calls fairly by tenant. It must use the pipeline's clock.
@@ -219,7 +211,7 @@ impl Stages {
         self.gate("adaptive limiter", limiter)
     }
 
-    /// Adds any admission policy, such as a [`KeyedLimiter`](crate::KeyedLimiter) or a custom [`Gate`].
+    /// Adds any admission policy, such as a [`KeyedLimiter`](crate::rate_limit::KeyedLimiter) or a custom [`Gate`].
     /// `name` appears in errors and events.
     #[must_use]
     pub fn gate(self, name: &'static str, gate: Arc<dyn Gate>) -> Self {
@@ -320,7 +312,7 @@ pub enum StageWarning {
     #[error("retries bypass a rate limiter; add it after `Stages::retry`")]
     LimiterOutsideRetry,
     /// There is no timeout, so a call can hang, unless you changed
-    /// [`RetryConfig::total`](crate::RetryConfig::total).
+    /// [`RetryConfig::total`](crate::retry::RetryConfig::total).
     #[error("calls have no timeout and may hang; add `Stages::timeout`")]
     NoTimeout,
     /// There is no per-attempt timeout, so one attempt can use the whole call's time.
@@ -332,7 +324,7 @@ pub enum StageWarning {
     /// The first backoff delay may outlast the overall timeout, depending on jitter.
     #[error("the first backoff delay may outlast the overall timeout; lower `RetryConfig::first_pause`")]
     LongFirstPause,
-    /// A timeout allows more time than [`RetryConfig::total`](crate::RetryConfig::total), so slow attempts
+    /// A timeout allows more time than [`RetryConfig::total`](crate::retry::RetryConfig::total), so slow attempts
     /// are not retried.
     #[error(
         "a timeout allows more time than `RetryConfig::total`, which ends the retries first; raise `total` or lower the timeout"

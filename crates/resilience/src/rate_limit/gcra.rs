@@ -25,7 +25,7 @@ use crate::sync::{CachePadded, Mutex, hold};
 /// - A rate-limit rejection reports, to the nanosecond, when the permits will be available if no other caller
 ///   takes them.
 /// - With [`check_now`](Self::check_now), both hold to within a timer tick.
-/// - A clock step grants at most one extra burst; see [`Clock`](crate::Clock).
+/// - A clock step grants at most one extra burst; see [`Clock`](crate::clock::Clock).
 ///
 /// # Cost
 ///
@@ -67,12 +67,12 @@ impl RateLimiter {
     /// includes 10 ms for the tick. If all but one permit of the burst refill in under 20 ms, it reads the
     /// exact time instead.
     ///
-    /// It shares the origin of [`SystemClock`](crate::SystemClock), so the other methods can take that
+    /// It shares the origin of [`SystemClock`](crate::clock::SystemClock), so the other methods can take that
     /// clock's time.
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited), with the time until the next permit.
+    /// [`RejectedBy::RateLimited`](crate::error::RejectedBy::RateLimited), with the time until the next permit.
     ///
     /// # Panics
     ///
@@ -100,7 +100,7 @@ impl RateLimiter {
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited), with the time until the next permit.
+    /// [`RejectedBy::RateLimited`](crate::error::RejectedBy::RateLimited), with the time until the next permit.
     #[inline]
     pub fn check(&self, now: Time) -> Result<(), Rejected> {
         self.state.cell.take_one(self.context(now)).map(drop)
@@ -110,8 +110,8 @@ impl RateLimiter {
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited) with the time until they are available, or
-    /// [`RejectedBy::AboveBurst`](crate::RejectedBy::AboveBurst) if `permits` exceeds the burst.
+    /// [`RejectedBy::RateLimited`](crate::error::RejectedBy::RateLimited) with the time until they are available, or
+    /// [`RejectedBy::AboveBurst`](crate::error::RejectedBy::AboveBurst) if `permits` exceeds the burst.
     pub fn check_n(&self, now: Time, permits: u32) -> Result<(), Rejected> {
         if permits == 0 {
             return Ok(());
@@ -169,8 +169,8 @@ impl RateLimiter {
     ///
     /// # Errors
     ///
-    /// [`RejectedBy::RateLimited`](crate::RejectedBy::RateLimited) with the time until the reservation would
-    /// succeed, or [`RejectedBy::AboveBurst`](crate::RejectedBy::AboveBurst).
+    /// [`RejectedBy::RateLimited`](crate::error::RejectedBy::RateLimited) with the time until the reservation would
+    /// succeed, or [`RejectedBy::AboveBurst`](crate::error::RejectedBy::AboveBurst).
     pub fn reserve(&self, now: Time, permits: u32, patience: Duration) -> Result<Reservation<'_>, Rejected> {
         let taken = if permits == 0 {
             Grant { wait: Duration::ZERO, word: 0 }

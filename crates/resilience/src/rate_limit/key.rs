@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// A key for a [`KeyedLimiter`](crate::KeyedLimiter).
+/// A key for a [`KeyedLimiter`](crate::rate_limit::KeyedLimiter).
 pub trait LimiterKey {
     /// Returns a seeded 64-bit hash. Keys with equal hashes share a limit.
     fn hash(&self, seed: u64) -> u64;

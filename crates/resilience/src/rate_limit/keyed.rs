@@ -37,7 +37,7 @@ use crate::sync::{AtomicU64, Ordering};
 /// - [`KeysFull`] sets how a new key is handled when it finds no slot. Existing keys are unaffected.
 /// - Keys are identified by a seeded 64-bit hash. Colliding keys share a limit; among a million keys, the
 ///   probability of any collision is about 3 in 100 million.
-/// - Clock steps are handled as described on [`Clock`](crate::Clock).
+/// - Clock steps are handled as described on [`Clock`](crate::clock::Clock).
 ///
 /// # Cost
 ///

@@ -30,7 +30,7 @@ use crate::sync::{AtomicU64, Ordering};
 ///
 /// - No window contains more than `limit` permits, across all threads. A permit expires when it is exactly
 ///   one window old.
-/// - Clock steps are handled as described on [`Clock`](crate::Clock), with a tolerance of 1 s or one window,
+/// - Clock steps are handled as described on [`Clock`](crate::clock::Clock), with a tolerance of 1 s or one window,
 ///   whichever is longer.
 ///
 /// # Cost

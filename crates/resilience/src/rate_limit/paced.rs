@@ -20,7 +20,7 @@ use crate::rate_limit::RateLimiter;
 ///
 /// Calls start in order of arrival. When a waiting call is cancelled, the calls behind it move up, so callers
 /// that give up cost no throughput. For fairness between tenants, use
-/// [`SharedThrottle`](crate::SharedThrottle).
+/// [`SharedThrottle`](crate::rate_limit::SharedThrottle).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]

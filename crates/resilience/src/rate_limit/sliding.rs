@@ -14,8 +14,8 @@ use crate::sync::{AtomicU64, Ordering};
 ///
 /// It adds the current fixed window's count to the previous one's, weighted by their overlap with the sliding
 /// window. This avoids a fixed window's double burst at a boundary. The estimate assumes evenly spread
-/// traffic; at worst, twice the limit passes in one window. Use [`RateLimiter`](crate::RateLimiter) for even
-/// spacing or [`SlidingLog`](crate::SlidingLog) for an exact limit.
+/// traffic; at worst, twice the limit passes in one window. Use [`RateLimiter`](crate::rate_limit::RateLimiter) for even
+/// spacing or [`SlidingLog`](crate::rate_limit::SlidingLog) for an exact limit.
 ///
 /// ```
 /// use std::time::Duration;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_core::Outcome;
 
 /// A classified failure: its outcome, whether it is transient, and any retry hint. See
-/// [`Call::classify`](crate::Call::classify) for an example.
+/// [`Call::classify`](crate::pipeline::Call::classify) for an example.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Failure {
     outcome: Outcome,
@@ -101,7 +101,7 @@ impl Failure {
         }
     }
 
-    /// Creates a timeout, whose outcome is unknown. A [`TokenBudget`](crate::TokenBudget) charges
+    /// Creates a timeout, whose outcome is unknown. A [`TokenBudget`](crate::retry::TokenBudget) charges
     /// `timeout_cost` to retry it.
     pub const fn timeout() -> Self {
         Self::new(Outcome::Unknown).marked_as_timeout()
@@ -145,8 +145,8 @@ impl Failure {
 
     /// Marks the failure as an overload rejection, such as HTTP 429 or 503, or gRPC `RESOURCE_EXHAUSTED`.
     ///
-    /// An [`AdaptiveLimiter`](crate::AdaptiveLimiter) counts it as a drop, a
-    /// [`CubicLimiter`](crate::CubicLimiter) slows down, and a [`TokenBudget`](crate::TokenBudget) charges
+    /// An [`AdaptiveLimiter`](crate::adaptive_concurrency::AdaptiveLimiter) counts it as a drop, a
+    /// [`CubicLimiter`](crate::client_throttle::CubicLimiter) slows down, and a [`TokenBudget`](crate::retry::TokenBudget) charges
     /// `load_cost`.
     #[doc(alias("overloaded"))]
     #[must_use]

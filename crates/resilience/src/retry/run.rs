@@ -29,7 +29,7 @@ type Retrying<Op> = Call<Arc<Pipeline<TokioClock>>, TokioClock, Op, ByResult>;
 ///
 /// # Errors
 ///
-/// The call fails with a [`CallError`](crate::CallError), which has the last error and the reason that
+/// The call fails with a [`CallError`](crate::pipeline::CallError), which has the last error and the reason that
 /// retries stopped.
 ///
 /// # Panics

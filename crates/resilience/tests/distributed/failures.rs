@@ -57,7 +57,7 @@ async fn an_isolated_owner_and_the_others_stay_below_twice_the_quota() {
         sleep(SECOND).await;
         fleet.network.isolate(NODES[fleet.owner()].into());
         sleep(2 * SECOND).await;
-        fleet.network.mend_all();
+        fleet.network.heal_all();
     };
     let (tally, ()) = tokio::join!(fleet.offer(3_000, [1; 5], 4 * SECOND), isolate_for_a_while);
     fleet.assert_bound(&tally, 2.0);
@@ -235,7 +235,7 @@ async fn an_old_failure_does_not_limit_a_burst_to_the_share() {
     limiter.check(KEY).await.unwrap();
     sleep(SECOND).await;
     assert_eq!(limiter.limiters().status().problems.len(), 1);
-    fleet.network.mend_all();
+    fleet.network.heal_all();
     sleep(60 * SECOND).await;
 
     let mut checks = JoinSet::new();

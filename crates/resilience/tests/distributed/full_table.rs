@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use quorate_resilience::RejectedBy;
 use quorate_resilience::distributed::Config;
+use quorate_resilience::error::RejectedBy;
 use quorate_resilience::rate_limit::Quota;
 use tokio::time::sleep;
 

@@ -5,8 +5,11 @@ use std::time::Duration;
 
 use axum::{Router, routing::put};
 use http::{Request, Response, StatusCode};
+use quorate_resilience::circuit_breaker::BreakerConfig;
 use quorate_resilience::http_middleware::{ByStatus, ClientLayer};
-use quorate_resilience::{Breaker, BreakerConfig, Hint, Judge, Outcome, Stages, Verdict};
+use quorate_resilience::pipeline::Judge;
+use quorate_resilience::retry::Hint;
+use quorate_resilience::{Breaker, Outcome, Stages, Verdict};
 use tokio::time::Instant;
 use tower::{Layer, ServiceExt, service_fn};
 
@@ -120,7 +123,7 @@ async fn bad_requests_do_not_open_the_breaker_that_all_methods_share() {
 fn grpc_statuses_are_classified() {
     let judge = |headers| ByStatus.judge(&Ok::<_, ()>(response(200, headers)));
     assert_eq!(judge(&[("grpc-status", "0")]), Verdict::Success);
-    assert_eq!(judge(&[("grpc-status", "5")]), Verdict::Neither);
+    assert_eq!(judge(&[("grpc-status", "5")]), Verdict::IGNORE);
     assert!(matches!(judge(&[("grpc-status", "13")]), Verdict::Failure(failure) if !failure.is_for_load()));
     let cases: [(Headers, _); 2] = [
         (

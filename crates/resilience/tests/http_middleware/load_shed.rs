@@ -3,11 +3,13 @@ use std::time::Duration;
 
 use axum::{Router, routing::any};
 use http::{Request, Response};
+use quorate_resilience::adaptive_concurrency::{AdaptiveLimiter, Aimd, AimdConfig};
+use quorate_resilience::circuit_breaker::BreakerConfig;
+use quorate_resilience::clock::Clock;
 use quorate_resilience::http_middleware::{LoadShedLayer, RateLimitLayer};
-use quorate_resilience::{
-    AdaptiveLimiter, Aimd, AimdConfig, Breaker, BreakerConfig, Clock, LoadShedder, Quota, ShedQueueConfig,
-    Stages, TokioClock,
-};
+use quorate_resilience::load_shed::{LoadShedder, ShedQueueConfig};
+use quorate_resilience::rate_limit::Quota;
+use quorate_resilience::{Breaker, Stages, TokioClock};
 use tokio::time::{sleep, timeout};
 use tower::{ServiceBuilder, ServiceExt};
 

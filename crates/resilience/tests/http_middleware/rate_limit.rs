@@ -5,8 +5,9 @@ use axum::extract::connect_info::{ConnectInfo, MockConnectInfo};
 use axum::{Router, routing::any};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use proptest::prelude::*;
+use quorate_resilience::error::Rejected;
 use quorate_resilience::http_middleware::{RateLimitLayer, TrustedProxies};
-use quorate_resilience::{Quota, Rejected};
+use quorate_resilience::rate_limit::Quota;
 use tower::{ServiceBuilder, ServiceExt};
 
 use super::{grpc_request, hyper_client, send, serve};

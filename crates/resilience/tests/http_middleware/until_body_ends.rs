@@ -5,11 +5,15 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use axum::{Router, routing::any};
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
+use quorate_resilience::adaptive_concurrency::{AdaptiveLimiter, Aimd, AimdConfig};
+use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
+use quorate_resilience::circuit_breaker::BreakerConfig;
+use quorate_resilience::clock::Clock;
+use quorate_resilience::hedge::{HedgeConfig, HedgePolicy};
 use quorate_resilience::http_middleware::{ByStatus, LoadShedLayer};
-use quorate_resilience::{
-    AdaptiveLimiter, Aimd, AimdConfig, Breaker, BreakerConfig, Bulkhead, BulkheadConfig, Clock, HedgeConfig,
-    HedgePolicy, LoadShedder, Pipeline, PipelineLayer, ShedQueueConfig, Stages, TokioClock,
-};
+use quorate_resilience::load_shed::{LoadShedder, ShedQueueConfig};
+use quorate_resilience::middleware::PipelineLayer;
+use quorate_resilience::{Breaker, Pipeline, Stages, TokioClock};
 use tokio::time::sleep;
 use tower::{ServiceBuilder, ServiceExt};
 
@@ -43,7 +47,7 @@ async fn each_concurrency_limit_counts_an_open_body() {
     let timed = || Stages::new().timeout(SECOND);
     for stages in [
         timed().bulkhead(bulkhead(1)),
-        timed().bulkhead_line(bulkhead(1)),
+        timed().queued_bulkhead(bulkhead(1)),
         timed().shedding(Arc::new(LoadShedder::new(1, ShedQueueConfig::default()).unwrap())),
         timed().adaptive_limiter(adaptive(AimdConfig { initial: 1, most: 1, ..AimdConfig::default() })),
     ] {
@@ -105,7 +109,7 @@ async fn a_pipeline_holds_the_permits_of_the_winning_request_only() {
     let sent = AtomicU32::new(0);
     // The first attempt fails, and the second loses to its hedge.
     let service =
-        ServiceBuilder::new().layer(layer.judged(ByStatus).until_body_ends()).service_fn(|()| async {
+        ServiceBuilder::new().layer(layer.classify(ByStatus).until_body_ends()).service_fn(|()| async {
             let mut response = Response::new(String::from("body"));
             match sent.fetch_add(1, Ordering::Relaxed) {
                 0 => *response.status_mut() = StatusCode::BAD_GATEWAY,

@@ -6,7 +6,8 @@ use loom::sync::Arc;
 use loom::sync::atomic::{AtomicUsize, Ordering};
 use loom::thread;
 use quorate_core::Time;
-use quorate_resilience::{Breaker, BreakerConfig, BreakerPermit, BreakerState, Rate, Window};
+use quorate_resilience::circuit_breaker::{BreakerConfig, BreakerPermit, BreakerState, Window};
+use quorate_resilience::{Breaker, Rate};
 
 use super::at;
 

@@ -5,9 +5,8 @@ use std::time::Duration;
 use loom::sync::Arc;
 use loom::thread;
 use quorate_core::Time;
-use quorate_resilience::{
-    BudgetConfig, Quantile, Rate, RetryBudget, ThrottleBudget, TokenBudget, TokenConfig,
-};
+use quorate_resilience::retry::{BudgetConfig, ThrottleBudget, TokenBudget, TokenConfig};
+use quorate_resilience::{Quantile, Rate, RetryBudget};
 
 use super::at;
 

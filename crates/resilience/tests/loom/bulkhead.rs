@@ -6,7 +6,7 @@ use loom::sync::Arc;
 use loom::sync::atomic::{AtomicUsize, Ordering};
 use loom::thread;
 use quorate_core::Time;
-use quorate_resilience::{Bulkhead, BulkheadConfig};
+use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
 
 use super::at;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use loom::sync::Arc;
 use loom::thread;
-use quorate_resilience::{KeyedLimiter, Quota, RateLimiter, SlidingCounter, SlidingLog};
+use quorate_resilience::rate_limit::{KeyedLimiter, Quota, RateLimiter, SlidingCounter, SlidingLog};
 
 use super::at;
 

@@ -5,9 +5,10 @@ use std::time::Duration;
 use loom::sync::Arc;
 use loom::sync::atomic::{AtomicUsize, Ordering};
 use loom::thread;
-use quorate_resilience::{
-    AdaptiveLimiter, Admission, AdmissionConfig, Aimd, AimdConfig, Dagor, DagorConfig, readiness,
-};
+use quorate_resilience::adaptive_concurrency::{AdaptiveLimiter, Aimd, AimdConfig};
+use quorate_resilience::client_throttle::{Admission, AdmissionConfig};
+use quorate_resilience::health::readiness;
+use quorate_resilience::load_shed::{Dagor, DagorConfig};
 
 use super::at;
 

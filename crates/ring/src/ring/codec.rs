@@ -5,7 +5,8 @@ use quorate_core::NodeId;
 use super::build::count_points;
 use super::{Ring, RingConfig, Snapshot};
 use crate::encoding::{Kind, Reader, Writer};
-use crate::{Error, NODES_MAX, Node, PlacementId};
+use crate::hash::PlacementId;
+use crate::{Error, NODES_MAX, Node};
 
 pub(super) fn encode(ring: &Ring) -> Vec<u8> {
     let mut writer = Writer::new(Kind::Ring, ring.config().placement);

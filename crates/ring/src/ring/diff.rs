@@ -3,7 +3,7 @@
 use quorate_core::NodeId;
 
 use super::{Ring, SLOT_MASK};
-use crate::KeyHash;
+use crate::hash::KeyHash;
 
 mod codec;
 

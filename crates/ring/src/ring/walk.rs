@@ -4,7 +4,7 @@ use quorate_core::NodeId;
 
 use super::Snapshot;
 use super::lines::Cursor;
-use crate::KeyHash;
+use crate::hash::KeyHash;
 
 /// An iterator over distinct nodes in ring order. See [`Ring::walk`](crate::Ring::walk).
 pub struct Walk<'a> {

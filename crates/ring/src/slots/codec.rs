@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use quorate_core::NodeId;
 
 use super::{Slots, VACANT};
+use crate::Error;
 use crate::encoding::{Kind, Reader, Writer};
-use crate::{Error, PlacementId};
+use crate::hash::PlacementId;
 
 pub(super) fn encode(slots: &Slots) -> Vec<u8> {
     let mut writer = Writer::new(Kind::Slots, PlacementId::V1);

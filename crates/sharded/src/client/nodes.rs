@@ -9,7 +9,7 @@ use futures_util::future::select_ok;
 use quorate_core::NodeId;
 use quorate_partition::router::MapSource;
 use quorate_partition::{BoxError, Delta};
-use quorate_transport::AddressError;
+use quorate_transport::error::AddressError;
 use serde::de::DeserializeOwned;
 
 use crate::Error;

@@ -10,7 +10,7 @@ use quorate_core::schema::Dropped;
 use quorate_partition::{BoxError, Redirect};
 use quorate_raft::state_machine::QueryContext;
 use quorate_raft::{ProposeError, ReadError};
-use quorate_transport::SelfDescribing;
+use quorate_transport::codec::SelfDescribing;
 
 use super::Shared;
 use super::range_node::TypedNode;

@@ -8,7 +8,7 @@ use quorate_raft::storage::{
     Entry, HealthCheck, Index, Recovered, SharedWriter, Snapshot, SnapshotFiles, Storage, StorageClaim,
     StorageError, Write,
 };
-use quorate_wal::Disk;
+use quorate_wal::disk::Disk;
 
 use crate::Config;
 use crate::types::config::GROUPS;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_core::schema::Dropped;
 use quorate_partition::{Catalog, PartitionId};
-use quorate_transport::{Bincode, Codec, SelfDescribing};
+use quorate_transport::codec::{Bincode, Codec, SelfDescribing};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 

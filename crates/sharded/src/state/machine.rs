@@ -10,7 +10,7 @@ use quorate_raft::state_machine::{
     Command, CommandError, RestoreError, Schema, SnapshotWriter, Transcode, Typed,
 };
 use quorate_raft::{ApplyContext, SerdeStateMachine, StateMachine};
-use quorate_transport::SelfDescribing;
+use quorate_transport::codec::SelfDescribing;
 
 use crate::state::range::FIRST_SNAPSHOT;
 use crate::types::codec::{decode, encode};

@@ -1,7 +1,7 @@
 //! The encoding of stored values and of messages.
 
 use bytes::Bytes;
-use quorate_transport::{Codec, CodecError, SelfDescribing};
+use quorate_transport::codec::{Codec, CodecError, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

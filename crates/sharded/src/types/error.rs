@@ -1,6 +1,6 @@
 use quorate_core::{InvalidConfig, NodeId, Outcome};
 use quorate_partition::PartitionId;
-use quorate_transport::RegisterError;
+use quorate_transport::error::RegisterError;
 
 /// Why a client's call failed. Its [`outcome`](Self::outcome) says whether it took effect.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

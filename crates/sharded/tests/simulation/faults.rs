@@ -6,8 +6,9 @@ use std::sync::Mutex;
 
 use quorate_core::{NodeId, Rng};
 use quorate_sharded::partition::Step;
+use quorate_sim::Violation;
 use quorate_sim::driver::Cluster;
-use quorate_sim::{Partition, PartitionKind, Violation};
+use quorate_sim::links::{Partition, PartitionKind};
 
 use super::count;
 use super::world::{NODES, Service};
@@ -82,7 +83,7 @@ pub(super) async fn inject(cluster: &Cluster<Service>, chance: u32, coverage: &C
             let kind = PartitionKind::ALL[rng.index(PartitionKind::ALL.len())];
             let cut = cluster.cut(Partition::draw(kind, cluster.nodes(), &mut rng));
             cluster.pass(lasting).await;
-            cluster.mend(cut);
+            cluster.heal_fault(cut);
         } else if let Err(violation) = cut_power(cluster, &mut rng, lasting).await {
             return violation;
         }

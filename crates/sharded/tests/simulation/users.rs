@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use quorate_core::{Outcome, Rng};
 use quorate_sharded::{Client, ClientConfig};
+use quorate_sim::Violation;
 use quorate_sim::check::{Call, Value};
+use quorate_sim::clients::Recorder;
 use quorate_sim::driver::Cluster;
-use quorate_sim::{Recorder, Violation};
 
 use super::world::{AnyServer, NODES, Process, Service};
 use crate::store::{Command, Slot, Store, ms};

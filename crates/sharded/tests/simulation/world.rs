@@ -13,7 +13,8 @@ use quorate_sharded::{Client, Config, Error, Event, Handle, Keys, Log, Server, S
 use quorate_sim::Swarm;
 use quorate_sim::driver::{Boot, Program};
 use quorate_transport::Transport;
-use quorate_wal::{CrashFates, SimulatedDisk};
+use quorate_wal::SimulatedDisk;
+use quorate_wal::simulated::CrashFates;
 use tokio::sync::{Notify, watch};
 
 use crate::store::{Newer, Store, config, ms};

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{ClusterId, NodeId, Rng, Time};
-use quorate_transport::{Faulty, Incoming, MemoryNetwork, Transport};
+use quorate_transport::faulty::Faulty;
+use quorate_transport::{Incoming, MemoryNetwork, Transport};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -226,18 +227,11 @@ impl<P: Program> Cluster<P> {
     }
 
     /// Heals the link fault with this ID.
-    #[doc(alias = "mend")]
     pub fn heal_fault(&self, number: u64) {
         self.event(StepKind::Network, number);
         self.0.trace.record(|| What::Mended { number });
         self.0.links.borrow_mut().heal_fault(number);
         self.refresh();
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "TBD", note = "renamed to `heal_fault`")]
-    pub fn mend(&self, number: u64) {
-        self.heal_fault(number);
     }
 
     /// Crashes a node and disconnects it immediately. Does nothing if it is not running.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_core::{NodeId, Time};
-use quorate_transport::{Cut, Faults};
+use quorate_transport::faulty::{Cut, Faults};
 
 use crate::network::{Link, Network};
 use crate::scheduler::LinkFault;

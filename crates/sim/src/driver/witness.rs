@@ -7,9 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{BootId, Fingerprint, NodeId, Time};
+use quorate_transport::error::RegisterError;
+use quorate_transport::faulty::Faulty;
 use quorate_transport::{
-    Body, CallError, Faulty, Handler, Incoming, Message, NodeIdentity, ProtocolId, RegisterError,
-    Registration, SendError, Status, Transport,
+    Body, CallError, Handler, Incoming, Message, NodeIdentity, ProtocolId, Registration, SendError, Status,
+    Transport,
 };
 use tokio::time::Instant;
 

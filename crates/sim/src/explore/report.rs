@@ -23,7 +23,7 @@ pub struct Explored {
     pub reached: BTreeMap<&'static str, u64>,
 }
 
-/// Search progress at one depth, passed to [`Explorer::watch`](crate::Explorer::watch).
+/// Search progress at one depth, passed to [`Explorer::watch`](crate::explore::Explorer::watch).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Level {
     /// The distance from the initial state, in steps.

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
-/// A timestamped event in a [`Trace`](crate::Trace).
+/// A timestamped event in a [`Trace`](crate::trace::Trace).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Record {
     /// The global simulated time.
@@ -124,7 +124,7 @@ pub enum What {
     },
     /// All faults ended.
     Healed,
-    /// A note from [`Trace::line`](crate::Trace::line).
+    /// A note from [`Trace::line`](crate::trace::Trace::line).
     Note(String),
     /// An invariant was violated.
     Violated {

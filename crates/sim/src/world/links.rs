@@ -36,19 +36,12 @@ impl<N: Node> World<N> {
     }
 
     /// Heals the link fault with this ID. Does nothing if it is already healed.
-    #[doc(alias = "mend")]
     pub fn heal_fault(&mut self, number: u64) {
         if self.network.has(number) {
             self.trace.event(self.now, StepKind::Network.code(), number);
             self.trace.record(|| What::Mended { number: number & !OWN });
             self.network.heal_fault(number);
         }
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "TBD", note = "renamed to `heal_fault`")]
-    pub fn mend(&mut self, number: u64) {
-        self.heal_fault(number);
     }
 
     /// Traces a link fault and gives it an ID in the world's reserved range.

@@ -6,10 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome};
-use quorate_raft::{Config, Memory, Node, RestoreError, RoleKind, StateMachine};
+use quorate_raft::state_machine::RestoreError;
+use quorate_raft::status::RoleKind;
+use quorate_raft::storage::Memory;
+use quorate_raft::{Config, Node, StateMachine};
 use quorate_sim::check::{Budget, Call, Register, Value};
+use quorate_sim::clients::Recorder;
 use quorate_sim::driver::{self, Boot, Cluster, Plan, Program};
-use quorate_sim::{Faults, Promise, Recorder, Run, Seeds, Violation};
+use quorate_sim::{Faults, Promise, Run, Seeds, Violation};
 
 /// Stores the last number applied.
 #[derive(Default)]

@@ -8,8 +8,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_core::NodeId;
 use quorate_sim::check::{Budget, Call, Register, Value};
+use quorate_sim::clients::Recorder;
 use quorate_sim::driver::{self, Boot, Cluster, Plan, Program};
-use quorate_sim::{Faults, Recorder, Run, Seeds, Violation};
+use quorate_sim::{Faults, Run, Seeds, Violation};
 use quorate_transport::{
     Body, Handler, Incoming, Message, NodeIdentity, ProtocolId, Registration, Status, Transport,
 };

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_sim::driver::{self, Boot, Cluster, Plan, Program};
-use quorate_sim::{Failure, Partition, PartitionKind, Seeds, Violation};
+use quorate_sim::links::{Partition, PartitionKind};
+use quorate_sim::seeds::Failure;
+use quorate_sim::{Seeds, Violation};
 use quorate_transport::{Incoming, Message, ProtocolId, Transport};
 
 struct Transports;

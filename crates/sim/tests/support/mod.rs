@@ -7,7 +7,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Rng, Time};
-use quorate_sim::{Action, DiskPromise, Event, Node, Start, Swarm, Trace, WallClock, World};
+use quorate_sim::faults::DiskPromise;
+use quorate_sim::node::{Start, WallClock};
+use quorate_sim::traces::Trace;
+use quorate_sim::{Action, Event, Node, Swarm, World};
 
 /// Records its inputs and executes its tasks.
 pub(crate) struct Scribe {

@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_sim::check::{Budget, Register};
-use quorate_sim::{DiskPromise, Faults, Promise, Run, Seeds, Violation};
-use quorate_single_leader::{Acknowledge, Body, Change, Error, Freshness, Node, Promotion, Reply, Request};
+use quorate_sim::faults::DiskPromise;
+use quorate_sim::{Faults, Promise, Run, Seeds, Violation};
+use quorate_single_leader::protocol::{Body, Node, Reply, Request};
+use quorate_single_leader::{Acknowledge, Change, Error, Freshness, Promotion};
 
 use super::{REGISTER, acknowledged, cluster, has_leader, is_even, lost, put, records, seeds, status};
 use crate::world::{Book, ask, book, run_for};

@@ -4,10 +4,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use quorate_core::{BootId, Core, NodeId, Time};
-use quorate_single_leader::{
-    Acknowledge, Change, Config, Error, Freshness, Input, Node, Output, Promotion, Recovered, Reply, Request,
-    RequestId,
-};
+use quorate_single_leader::protocol::{Input, Node, Output, Recovered, Reply, Request, RequestId};
+use quorate_single_leader::{Acknowledge, Change, Config, Error, Freshness, Promotion};
 use quorate_storage::SimulatedStorage;
 
 use super::disks::empty;

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
-use quorate_single_leader::{
-    Acknowledge, Change, Config, Error, Event, Handle, Node, Promotion, RECORDS, Recovered,
-};
+use quorate_single_leader::protocol::{Node, RECORDS, Recovered};
+use quorate_single_leader::{Acknowledge, Change, Config, Error, Event, Handle, Promotion};
 use quorate_storage::{Key, KeyspaceId, SimulatedStorage, StateName, Storage, Write};
 use quorate_test_support::warnings::Warnings;
 use tokio::time::{Instant, sleep, timeout};
@@ -176,7 +175,7 @@ async fn a_state_transfer_keeps_the_last_intact_copy() {
 
 /// Lets node 2 catch up by a state transfer, and checks what both nodes return for `balance`.
 async fn assert_transferred(group: &Group, expected: Result<Option<Bytes>, Error>) {
-    group.network.mend_all();
+    group.network.heal_all();
     settle().await;
     settle().await;
     assert!(group.saw(2, |event| matches!(event, Event::Filling)));
@@ -309,7 +308,7 @@ async fn a_state_transfer_keeps_what_the_receiver_got_from_the_log() {
         if destination == RECORDS {
             group.start(2, empty(7)).await;
         }
-        group.network.mend_all();
+        group.network.heal_all();
         while scan(&group.disk(2), destination).len() < 3 {
             sleep(Duration::from_millis(5)).await;
         }
@@ -342,7 +341,7 @@ async fn a_leftover_marker_revives_no_deleted_key() {
     let group = behind_the_log(3, "50").await;
     group.network.isolate(NodeId::new(3));
     flip(group.disk(1), RECORDS, false);
-    group.network.mend(NodeId::new(1), NodeId::new(2));
+    group.network.heal(NodeId::new(1), NodeId::new(2));
     sleep(Duration::from_secs(30)).await;
     let marker = stored(&group.disk(2), CHECKSUMS);
     assert_eq!(marker.as_ref().map(Bytes::len), Some(6));
@@ -350,7 +349,7 @@ async fn a_leftover_marker_revives_no_deleted_key() {
     outrun_the_log(&group).await;
     group.node(1).shutdown().await;
     overwrite(group.disk(2), CHECKSUMS, "balance", marker);
-    group.network.mend_all();
+    group.network.heal_all();
     group.node(2).promote(Promotion::Forced).await.unwrap();
     sleep(Duration::from_secs(60)).await;
     for node in [2, 3] {
@@ -372,7 +371,7 @@ async fn a_key_that_is_read_on_a_follower_is_repaired_before_those_without_a_cop
         overwrite(group.disk(node), RECORDS, key.clone(), Some("wrong".into()));
     }
     flip(group.disk(1), RECORDS, false);
-    group.network.mend_all();
+    group.network.heal_all();
     while !group.saw(2, |event| matches!(event, Event::Filling)) || !group.node(2).status().is_full {
         sleep(Duration::from_millis(100)).await;
     }
@@ -460,7 +459,7 @@ async fn corrupt_records_are_repaired_without_a_read_when_a_peer_returns() {
         let mut group = behind_the_log(3, "50").await;
         group.node(3).shutdown().await;
         flip(group.disk(1), RECORDS, false);
-        group.network.mend_all();
+        group.network.heal_all();
         for _ in 0..3 {
             settle().await;
         }
@@ -503,7 +502,7 @@ async fn a_rollback_passes_a_corrupt_record() {
     group.node(1).put("balance", "lost").await.unwrap_err();
     group.node(2).promote(Promotion::Lossless).await.unwrap();
     flip(group.disk(2), RECORDS, false);
-    group.network.mend_all();
+    group.network.heal_all();
     settle().await;
     group.node(2).put("other", "1").await.unwrap();
     assert_eq!(group.node(1).get("balance").await, Err(Error::Corrupt));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_core::{Rng, StoreId};
-use quorate_single_leader::RECORDS;
+use quorate_single_leader::protocol::RECORDS;
 use quorate_storage::{Key, KeyspaceId, SimulatedStorage, Storage, Write};
 
 pub(super) const LOG: KeyspaceId = KeyspaceId::new(1);

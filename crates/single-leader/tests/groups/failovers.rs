@@ -5,7 +5,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_single_leader::{Acknowledge, Change, Config, Event, Promotion, Request, Start};
+use quorate_single_leader::protocol::Request;
+use quorate_single_leader::{Acknowledge, Change, Config, Event, Promotion, Start};
 
 use super::{Cluster, acknowledged, apart, cluster, is_even, lost, put, records, seeds, status};
 use crate::world::{ask, book, run_for};
@@ -161,20 +162,20 @@ fn a_node_in_a_rollback_still_serves_the_earlier_entries() {
             ask(&mut world, 1, Request::Write { changes, acknowledge: None });
         }
         write(&mut world, 20..40)?;
-        world.mend(behind);
+        world.heal_fault(behind);
         ask(&mut world, 2, Request::Promote(Promotion::Lossless));
         let moment = Duration::from_micros(20);
         while !status(&world, 2).leads {
             run_for(&mut world, moment)?;
         }
         let behind = world.cut(apart(&[3]));
-        world.mend(alone);
+        world.heal_fault(alone);
         while status(&world, 1).last.index > 30 {
             run_for(&mut world, moment)?;
         }
         world.crash(NodeId::new(2))?;
         assert_eq!((status(&world, 1).is_full, status(&world, 3).last.index), (false, 21));
-        world.mend(behind);
+        world.heal_fault(behind);
         ask(&mut world, 3, Request::Promote(Promotion::Lossless));
         world.demand("both sites catch up", Duration::from_secs(5), |world| {
             let (one, three) = (status(world, 1), status(world, 3));

@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId};
-use quorate_single_leader::{Config, Event, RECORDS, Replica, SINGLE_LEADER_PROTOCOL};
+use quorate_single_leader::protocol::RECORDS;
+use quorate_single_leader::{Config, Event, Replica, SINGLE_LEADER_PROTOCOL};
 use quorate_storage::SimulatedStorage;
 use quorate_storage::error::StartError;
-use quorate_transport::{Faults, Faulty, MemoryNetwork};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::faulty::{Faults, Faulty};
 
 use super::disks;
 

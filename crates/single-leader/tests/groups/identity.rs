@@ -30,7 +30,7 @@ async fn a_wiped_follower_that_bootstraps_again_does_not_count() {
     group.node(1).put("a", "1").await.unwrap();
     group.node(1).shutdown().await;
     group.try_start(Config::new(2, 1..=3).founded_by(1), empty(7)).await.unwrap();
-    group.network.mend_all();
+    group.network.heal_all();
     assert_eq!(
         group.node(3).promote(Promotion::Lossless).await,
         Err(Error::Unfenced { fenced: 0, needed: 1 })
@@ -107,7 +107,7 @@ async fn a_leaders_restart_does_not_supersede_a_promotion() {
     group.node(1).put("b", "2").await.unwrap();
     let mend = async {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
-        group.network.mend_all();
+        group.network.heal_all();
     };
     tokio::join!(group.node(3).promote(Promotion::Lossless), mend).0.unwrap();
     group.assert_all(&[("a", "1"), ("b", "2")]).await;

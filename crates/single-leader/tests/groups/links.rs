@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use quorate_core::{ClusterId, NodeId};
 use quorate_single_leader::{Acknowledge, Config, Error, Promotion, Replica};
-use quorate_transport::{Faults, Faulty, LinkQueue, MemoryNetwork};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::faulty::{Faults, Faulty, LinkQueue};
 use tokio::time::Instant;
 
 use super::disks::empty;
@@ -84,7 +85,7 @@ async fn with_a_lagging_follower(network: &MemoryNetwork, log_bytes_max: u64) ->
     for key in 0..80 {
         nodes[0].put(key.to_string(), value.clone()).await.expect("it is acknowledged in time");
     }
-    network.mend_all();
+    network.heal_all();
     nodes
 }
 

@@ -2,7 +2,8 @@
 
 use bytes::{BufMut, Bytes};
 use quorate_core::{BootId, Core, Time};
-use quorate_single_leader::{Config, Error, Input, Node, Output, RECORDS, Recovered};
+use quorate_single_leader::protocol::{Input, Node, Output, RECORDS, Recovered};
+use quorate_single_leader::{Config, Error};
 use quorate_storage::io::Work;
 use quorate_storage::{Key, SimulatedStorage, StateName, Storage, Write};
 

@@ -31,11 +31,12 @@ use std::rc::Rc;
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Outcome, Time};
 use quorate_sim::check::{Call, Value};
-use quorate_sim::{Partition, PartitionKind, Run, Seeds, Violation, World};
-use quorate_single_leader::{
-    Change, Config, Error, Event, Input, Mark, Message, Node, Output, RECORDS, Recovered, Reply, Request,
-    RequestId, Status, wire,
+use quorate_sim::links::{Partition, PartitionKind};
+use quorate_sim::{Run, Seeds, Violation, World};
+use quorate_single_leader::protocol::{
+    Input, Message, Node, Output, RECORDS, Recovered, Reply, Request, RequestId,
 };
+use quorate_single_leader::{Change, Config, Error, Event, Mark, Status, wire};
 use quorate_storage::{SimulatedStorage, Storage};
 
 use crate::world::{Book, Effect, Happening, Host, Machine};

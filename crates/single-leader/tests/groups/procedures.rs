@@ -64,7 +64,7 @@ async fn a_group_shrinks_to_a_follower_that_was_behind_and_grows_again() {
     let mut group = Group::of(3).await;
     group.network.isolate(NodeId::new(3));
     group.node(1).put("a", "1").await.unwrap();
-    group.network.mend_all();
+    group.network.heal_all();
     group.node(3).promote(Promotion::Lossless).await.unwrap();
     group.try_start(Config::new(3, [3]), group.disk(3)).await.unwrap();
     group.node(3).put("b", "2").await.unwrap();
@@ -80,7 +80,7 @@ async fn a_write_after_the_leaders_restart_makes_a_removal_safe() {
     let mut group = Group::of(3).await;
     group.network.isolate(NodeId::new(2));
     group.node(1).put("a", "1").await.unwrap();
-    group.network.mend_all();
+    group.network.heal_all();
     group.try_start(Config::new(1, 1..=2), group.disk(1)).await.unwrap();
     let barrier = group.node(1).acknowledged(Acknowledge::Synchronous);
     barrier.write(vec![Change::delete("unused")]).await.unwrap();

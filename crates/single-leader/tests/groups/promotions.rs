@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_sim::Violation;
-use quorate_single_leader::{Acknowledge, Error, Node, Promotion, Reply, Request};
+use quorate_single_leader::protocol::{Node, Reply, Request};
+use quorate_single_leader::{Acknowledge, Error, Promotion};
 
 use super::{Cluster, acknowledged, apart, cluster, has_leader, is_even, lost, put, seeds, status};
 use crate::world::{Book, ask, book, run_for};
@@ -64,7 +65,7 @@ fn a_partitioned_node_does_not_depose_the_leader_when_it_returns() {
         ask(&mut world, 2, LOSSLESS);
         run_for(&mut world, Duration::from_secs(2))?;
         assert_eq!(promoted(&book), [Err(Error::Unfenced { fenced: 0, needed: 1 })]);
-        world.mend(alone);
+        world.heal_fault(alone);
         run_for(&mut world, Duration::from_secs(10))?;
         assert_eq!((status(&world, 1).leads, status(&world, 1).epoch), (true, before));
         assert!(is_even(&world, 3));
@@ -132,7 +133,7 @@ fn a_stronger_mode_counts_only_with_the_writes_made_under_the_old_one() {
         let behind = world.cut(apart(&[2]));
         (0..50).for_each(|key| _ = ask(&mut world, 1, put(format!("{key:0>400}"))));
         run_for(&mut world, Duration::from_millis(100))?;
-        world.mend(behind);
+        world.heal_fault(behind);
         restart(&mut world, 1)?;
         run_for(&mut world, rng.duration(Duration::from_millis(5)..Duration::from_millis(30)))?;
         world.crash(NodeId::new(1))?;
@@ -172,7 +173,7 @@ fn the_group_has_a_leader_after_any_interrupted_promotion() {
         }
         (20..40).for_each(|key| _ = ask(&mut world, 1 + key % 3, put(key)));
         run_for(&mut world, rng.duration(Duration::ZERO..Duration::from_secs(5)))?;
-        cuts.into_iter().for_each(|cut| world.mend(cut));
+        cuts.into_iter().for_each(|cut| world.heal_fault(cut));
         let gone = (1..=3).map(NodeId::new).filter(|node| !world.alive().any(|(alive, _)| alive == *node));
         gone.collect::<Vec<_>>().into_iter().try_for_each(|node| world.start(node))?;
         // The promotion may still be in progress.

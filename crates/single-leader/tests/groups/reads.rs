@@ -19,7 +19,7 @@ async fn a_follower_sees_a_write_of_the_same_instant() {
         group.network.isolate(NodeId::new(3));
         group.node(1).put("key", "new").await.unwrap();
         assert_eq!(group.node(3).fresh(LINEARIZABLE).get("key").await, Err(Error::Stale));
-        group.network.mend_all();
+        group.network.heal_all();
         assert_eq!(group.node(3).fresh(LINEARIZABLE).get("key").await, Ok(Some("new".into())));
     }
 }

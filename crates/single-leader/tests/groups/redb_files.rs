@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use quorate_core::Rng;
-use quorate_storage::{Key, KeyspaceId, Redb, StateName, Storage, StorageError, Write};
+use quorate_storage::{Key, KeyspaceId, Redb, RedbOptions, StateName, Storage, StorageError, Write};
 
 const KEYSPACE: KeyspaceId = KeyspaceId::new(1);
 const PAGE: usize = 4096;
@@ -80,8 +80,7 @@ fn damage_to_an_open_file_panics_in_no_call() {
     let mut failures = 0;
     for page in (1..intact.len() / PAGE).filter(|page| intact[page * PAGE] != 0) {
         fs::write(&path, &intact).unwrap();
-        let mut storage =
-            Redb::new(redb::Database::builder().set_cache_size(0).create(&path).unwrap()).unwrap();
+        let mut storage = Redb::open_with(&path, RedbOptions::default().cache_bytes(0)).unwrap();
         let file = fs::File::options().write(true).open(&path).unwrap();
         std::os::unix::fs::FileExt::write_all_at(&file, &[0; PAGE], (page * PAGE) as u64).unwrap();
         let results = [

@@ -72,7 +72,7 @@ async fn a_follower_keeps_the_writes_that_a_restored_leader_has_written_over() {
     group.network.isolate(NodeId::new(3));
     let token = group.node(1).put("a", "1").await.unwrap();
     group.node(2).shutdown().await;
-    group.network.mend_all();
+    group.network.heal_all();
     group.start(1, old).await;
     // This is also what a plain restart looks like with one node down, so the write succeeds.
     group.node(1).put("b", "2").await.unwrap();

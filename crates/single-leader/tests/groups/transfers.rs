@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_sim::{Run, Violation};
-use quorate_single_leader::{Change, Config, Event, Promotion, Request};
+use quorate_single_leader::protocol::Request;
+use quorate_single_leader::{Change, Config, Event, Promotion};
 
 use super::disks::{STAGED, scan};
 use super::{Cluster, acknowledged, apart, cluster, is_even, lost, put, records, seeds, status};
@@ -54,7 +55,7 @@ fn a_follower_keeps_its_writes_until_a_state_transfer_is_complete() {
         write(&mut world, 1, 0..20)?;
         let behind = world.cut(apart(&[2]));
         write(&mut world, 1, 20..40)?;
-        world.mend(behind);
+        world.heal_fault(behind);
         interrupt(run, &mut world, 1, 2)?;
         world.start(NodeId::new(3))?;
         run_for(&mut world, Duration::from_secs(2))?;
@@ -83,7 +84,7 @@ fn a_candidate_keeps_its_writes_if_the_node_that_it_copies_dies() {
         let (held, behind) = (acknowledged(&book), world.cut(apart(&[3])));
         write(&mut world, 1, 20..40)?;
         world.crash(NodeId::new(1))?;
-        world.mend(behind);
+        world.heal_fault(behind);
         ask(&mut world, 3, Request::Promote(Promotion::Lossless));
         interrupt(run, &mut world, 2, 3)?;
         take_over(&mut world, 3, Promotion::Forced)?;
@@ -105,7 +106,7 @@ fn a_rollback_happens_completely_or_not_at_all() {
         let changes = vec![Change::put("key", "unacknowledged"), Change::put("other", "unacknowledged")];
         ask(&mut world, 1, Request::Write { changes, acknowledge: None });
         take_over(&mut world, 2, Promotion::Lossless)?;
-        world.mend(alone);
+        world.heal_fault(alone);
         interrupt(run, &mut world, 2, 1)?;
         take_over(&mut world, 1, Promotion::Lossless)?;
         assert_eq!(lost(&world, 1, &acknowledged(&book)), 0);

@@ -3,7 +3,7 @@
 pub mod alarms;
 pub mod cluster_name;
 pub mod health;
-#[cfg(all(feature = "leaders", feature = "backup"))]
+#[cfg(feature = "driver")]
 pub mod host;
 pub mod stop_checks;
 

@@ -42,7 +42,6 @@ impl MemoryStorage {
     /// # Errors
     ///
     /// Fails if the system's random number generator fails.
-    #[doc(alias = "drawn")]
     #[cfg(feature = "driver")]
     #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
     pub fn random() -> Result<Self, StorageError> {
@@ -53,14 +52,6 @@ impl MemoryStorage {
             outcome: quorate_core::Outcome::NotDone,
         })?;
         Ok(Self::new(StoreId::new(u128::from_le_bytes(id))))
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "TBD", note = "renamed to `random`")]
-    #[cfg(feature = "driver")]
-    #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
-    pub fn drawn() -> Result<Self, StorageError> {
-        Self::random()
     }
 
     /// The number of records.

@@ -14,11 +14,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use quorate_core::Outcome;
-use redb::Database;
 
 use self::engine::{Engine, guarded};
 use self::file::Watched;
-use crate::internal::LOG_TARGET;
 use crate::{Key, KeyspaceId, Recovered, Scanned, Storage, StorageError, Write};
 
 /// Durable storage in a [`redb`] file. Requires Rust 1.90.
@@ -152,24 +150,6 @@ impl Redb {
         let checkpoint_bytes = options.has_journal.then_some(journal::CHECKPOINT_BYTES);
         let engine = opened.and_then(|(database, file)| Engine::new(database, Some(file), checkpoint_bytes));
         engine.map(|engine| Self(Mutex::new(engine))).map_err(|error| at_path(error, path))
-    }
-
-    /// Uses an open database, which must hold no other data. The deletion of its file goes unnoticed, and it
-    /// is [compacted](Self#disk-space) only while it holds at most 8 MiB of records.
-    ///
-    /// Superseded by [`open_with`](Self::open_with). Here the pages are verified only by this call, so later
-    /// damage can hide a record.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the database cannot be read or is [corrupt](Self#corruption).
-    #[deprecated(since = "TBD", note = "use `open` or `open_with`")]
-    pub fn new(mut database: Database) -> Result<Self, StorageError> {
-        let (was_intact, database) = guarded("opening", move || Ok((database.check_integrity()?, database)))?;
-        if !was_intact {
-            tracing::warn!(target: LOG_TARGET, "the database failed its integrity check, and redb has repaired it");
-        }
-        Engine::new(database, None, None).map(|engine| Self(Mutex::new(engine)))
     }
 
     /// The lock lets a health check, which has `&self`, continue the compaction of an idle node.

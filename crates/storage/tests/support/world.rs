@@ -10,7 +10,10 @@ use std::time::Duration;
 
 use quorate_core::{BootId, Core, NodeId, Outcome, Rng, StoreId, Time};
 use quorate_sim::check::{Call, Value};
-use quorate_sim::{Action, DiskPromise, Event, Node, Recorder, Start, Ticket, Violation, WallClock, World};
+use quorate_sim::clients::{Recorder, Ticket};
+use quorate_sim::faults::DiskPromise;
+use quorate_sim::node::{Start, WallClock};
+use quorate_sim::{Action, Event, Node, Violation, World};
 use quorate_storage::io::{Finished, Work, WriteId};
 use quorate_storage::{SimulatedStorage, Storage};
 

@@ -9,7 +9,7 @@ use quorate_core::{BootId, Checkable, ClusterId, InvalidConfig, NodeId, Outcome}
 use thiserror::Error;
 
 use super::envelope;
-use crate::BODY_MAX_LEAST;
+use crate::transport::BODY_MAX_LEAST;
 
 /// The settings of a [`ChannelTransport`](super::ChannelTransport). The limits may differ between nodes.
 ///

@@ -10,7 +10,8 @@ use super::Config;
 use super::frame::{self, End, Fragment, Head, Header, Kind};
 use super::outbox::{Outbox, Packet, expiry};
 use super::turns::Turns;
-use crate::{Access, Body, CallError, Incoming, Lane, Message, Reason, SendError, Status, StatusCode};
+use crate::error::Reason;
+use crate::{Access, Body, CallError, Incoming, Lane, Message, SendError, Status, StatusCode};
 
 pub(super) type Reply = oneshot::Sender<Result<Bytes, CallError>>;
 

@@ -10,7 +10,8 @@ use super::envelope::{Content, Identity};
 use super::medium::{Mailbox, Route};
 use super::node::Node;
 use super::peer::{Kept, TICKS_PER_TIMEOUT};
-use crate::{AddressError, PeerEvent, Refusal};
+use crate::PeerEvent;
+use crate::error::{AddressError, Refusal};
 
 pub(super) async fn dial(local: &Arc<Node>, address: &str) -> Result<NodeId, AddressError> {
     local.check_address(address)?;

@@ -20,10 +20,10 @@ use super::medium::Route;
 use super::peer::{Context, Kept, Origin, Outgoing, Peer};
 use super::probe::Prober;
 use super::suspended::Suspended;
-use crate::{
-    Access, AddressError, Incoming, Message, NodeIdentity, PeerEventSender, Reason, Registry, SendError,
-    Status, StatusCode,
-};
+use crate::error::{AddressError, Reason};
+use crate::events::PeerEventSender;
+use crate::registry::Registry;
+use crate::{Access, Incoming, Message, NodeIdentity, SendError, Status, StatusCode};
 
 pub(super) struct Node {
     pub(super) context: Arc<Context>,

@@ -16,7 +16,9 @@ use super::connection::{Arrival, Connection, Remote, Reply, Task};
 use super::frame::{End, Fragment, Frame, Header, Probe};
 use super::probe::Prober;
 use super::retries::Retries;
-use crate::{Access, Message, NodeIdentity, PeerEvent, PeerEventSender, Reason, SendError};
+use crate::error::Reason;
+use crate::events::PeerEventSender;
+use crate::{Access, Message, NodeIdentity, PeerEvent, SendError};
 
 /// What the peers of a node share.
 pub(super) struct Context {

@@ -21,7 +21,7 @@ use super::{Codec, CodecError};
 /// use quorate_transport::codec::{Bincode, Codec};
 /// let bytes = Bincode::default().encode(&(7u32, "seven"))?;
 /// assert_eq!(Bincode::default().decode::<(u32, String)>(&bytes)?, (7, "seven".to_owned()));
-/// # Ok::<(), quorate_transport::CodecError>(())
+/// # Ok::<(), quorate_transport::codec::CodecError>(())
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct Bincode {

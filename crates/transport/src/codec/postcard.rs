@@ -18,7 +18,7 @@ use super::{Codec, CodecError};
 /// assert_eq!(bytes, &b"\x07\x05seven"[..]);
 /// assert_eq!(Postcard::default().decode::<(u32, String)>(&bytes)?, (7, "seven".to_owned()));
 /// assert!(Postcard::default().decode::<u32>(b"\x87\x00").is_err());
-/// # Ok::<(), quorate_transport::CodecError>(())
+/// # Ok::<(), quorate_transport::codec::CodecError>(())
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct Postcard {

@@ -86,7 +86,7 @@ fn collection_name<T>() -> &'static str {
 /// let codec = SelfDescribing::new();
 /// let new: New = codec.decode(&codec.encode(&Old { balance: 70 })?)?;
 /// assert_eq!((new.limit, new.balance), (0, 70));
-/// # Ok::<(), quorate_transport::CodecError>(())
+/// # Ok::<(), quorate_transport::codec::CodecError>(())
 /// ```
 #[derive(Clone, Copy, Debug)]
 #[doc(alias = "schema evolution")]

@@ -8,7 +8,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::handlers::{Answerer, register};
 use super::steps::{PAUSE, after_loss, pair, reach_again};
 use super::{Case, Cluster, Stop, Verdict, cases, ensure};
-use crate::{AddressError, Refusal, Transport};
+use crate::Transport;
+use crate::error::{AddressError, Refusal};
 
 pub(super) fn cases() -> Vec<Case> {
     cases![

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use super::handlers::{Answerer, Ask, OTHER, PROTOCOL, Recorder, number, pattern, register};
 use super::steps::{answer, answered, arrive, begin, call, collect, pair, poll_once, reach, rest};
 use super::{Case, Cluster, During, Verdict, cases, ensure};
-use crate::{BODY_MAX_LEAST, Body, CallError, Lane, Message, SendError, Transport};
+use crate::transport::BODY_MAX_LEAST;
+use crate::{Body, CallError, Lane, Message, SendError, Transport};
 
 pub(super) fn cases() -> Vec<Case> {
     cases![

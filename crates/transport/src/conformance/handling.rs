@@ -12,7 +12,8 @@ use super::handlers::{
 };
 use super::steps::{answer, answered, arrive, begin, call, collect, pair, poll_once, push, reach, rest};
 use super::{Case, Cluster, During, Stop, Verdict, cases, ensure};
-use crate::{CallError, Incoming, Message, RegisterError, StatusCode};
+use crate::error::RegisterError;
+use crate::{CallError, Incoming, Message, StatusCode};
 
 pub(super) fn cases() -> Vec<Case> {
     cases![

@@ -7,7 +7,8 @@ use quorate_core::NodeId;
 use super::handlers::{Answerer, Ask, Recorder, number, register};
 use super::steps::{answered, arrive, call, pair, reach};
 use super::{Case, Cluster, Verdict, cases, ensure};
-use crate::{CallError, Reason, SendError};
+use crate::error::Reason;
+use crate::{CallError, SendError};
 
 pub(super) fn cases() -> Vec<Case> {
     cases![

@@ -11,7 +11,8 @@ use super::bandwidth::allowance;
 use super::handlers::{Ask, Holder, Recorder, numbered, numbered_parts, register};
 use super::steps::{HANG, Refused, collect, fill, pair, poll_once, reach, rest};
 use super::{Case, Cluster, Stop, Verdict, cases, ensure};
-use crate::{CallError, Lane, Message, Reason, SendError, Transport};
+use crate::error::Reason;
+use crate::{CallError, Lane, Message, SendError, Transport};
 
 pub(super) fn cases() -> Vec<Case> {
     cases![

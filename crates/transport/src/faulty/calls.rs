@@ -9,7 +9,8 @@ use super::Faulty;
 use super::chosen::{ChosenFaults, flip_bit};
 use super::link::Payload;
 use super::pump::State;
-use crate::{CallError, Message, Reason};
+use crate::error::Reason;
+use crate::{CallError, Message};
 
 /// Fault injection for calls.
 impl Faulty {

@@ -10,7 +10,8 @@ use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::network::{Member, MemoryConfig, Shared};
-use crate::{Lane, Letter, SendError};
+use crate::letter::Letter;
+use crate::{Lane, SendError};
 
 /// A one-way link between two incarnations: three bounded queues and a delivery task. Responses bypass it.
 pub(super) struct Link {

@@ -9,7 +9,10 @@ use tokio::runtime::Handle;
 
 use super::link::Link;
 use super::{MemoryTransport, SCHEME};
-use crate::{AddressError, NodeIdentity, PeerEvent, PeerEventSender, Reason, Refusal, Registry};
+use crate::error::{AddressError, Reason, Refusal};
+use crate::events::PeerEventSender;
+use crate::registry::Registry;
+use crate::{NodeIdentity, PeerEvent};
 
 /// The limits of a [`MemoryNetwork`].
 #[derive(Clone, Copy, Debug)]
@@ -115,7 +118,6 @@ impl MemoryNetwork {
     }
 
     /// Heals all partitions.
-    #[doc(alias = "mend_all")]
     pub fn heal_all(&self) {
         let mut net = self.0.lock();
         for (from, to) in std::mem::take(&mut net.cuts) {
@@ -145,7 +147,6 @@ impl MemoryNetwork {
     }
 
     /// Heals the partition between two nodes.
-    #[doc(alias = "mend")]
     pub fn heal(&self, a: NodeId, b: NodeId) {
         let mut net = self.0.lock();
         for (from, to) in [(a, b), (b, a)] {
@@ -203,18 +204,6 @@ impl MemoryNetwork {
     pub fn set_seed(&self, seed: &str, addresses: impl IntoIterator<Item = impl ToString>) {
         let addresses = addresses.into_iter().map(|address| address.to_string()).collect();
         self.0.lock().seeds.insert(seed.to_owned(), addresses);
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "TBD", note = "renamed to `heal`")]
-    pub fn mend(&self, a: NodeId, b: NodeId) {
-        self.heal(a, b);
-    }
-
-    #[doc(hidden)]
-    #[deprecated(since = "TBD", note = "renamed to `heal_all`")]
-    pub fn mend_all(&self) {
-        self.heal_all();
     }
 }
 

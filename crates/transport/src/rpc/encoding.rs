@@ -4,12 +4,11 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::{Bincode, Codec, CodecError};
+use crate::codec::{Bincode, Codec, CodecError};
 
 #[derive(Clone, Copy)]
 pub(super) enum Encoding {
     Bincode,
-    #[cfg(feature = "self-describing")]
     SelfDescribing,
 }
 
@@ -17,7 +16,6 @@ impl Encoding {
     pub(super) fn encode<T: Serialize>(self, value: &T) -> Result<Bytes, CodecError> {
         match self {
             Self::Bincode => Bincode::default().encode_complete(value),
-            #[cfg(feature = "self-describing")]
             Self::SelfDescribing => {
                 let bytes = SELF_DESCRIBING.encode(value)?;
                 check_size(&bytes)?;
@@ -29,7 +27,6 @@ impl Encoding {
     pub(super) fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, CodecError> {
         match self {
             Self::Bincode => Bincode::default().decode(bytes),
-            #[cfg(feature = "self-describing")]
             Self::SelfDescribing => {
                 check_size(bytes)?;
                 SELF_DESCRIBING.decode(bytes)
@@ -39,12 +36,10 @@ impl Encoding {
 }
 
 /// The self-describing encoding has no size limit of its own.
-#[cfg(feature = "self-describing")]
 fn check_size(bytes: &[u8]) -> Result<(), CodecError> {
     let max = Bincode::default().limit;
     if bytes.len() > max { Err(CodecError::TooLarge { len: bytes.len(), max }) } else { Ok(()) }
 }
 
 /// A peer chooses the input, so it gets the nesting limit of the other codecs.
-#[cfg(feature = "self-describing")]
-const SELF_DESCRIBING: crate::SelfDescribing = crate::SelfDescribing::new().depth_max(128);
+const SELF_DESCRIBING: crate::codec::SelfDescribing = crate::codec::SelfDescribing::new().depth_max(128);

@@ -2,7 +2,8 @@
 
 use proptest::prelude::*;
 use quorate_transport::channel::{ChannelTransport, Config};
-use quorate_transport::{AddressError, ClusterId, NodeId, Refusal, Transport};
+use quorate_transport::error::{AddressError, Refusal};
+use quorate_transport::{ClusterId, NodeId, Transport};
 use tokio::time::sleep;
 
 use super::bus::Bus;

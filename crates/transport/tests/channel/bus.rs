@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use quorate_transport::backend::BootId;
 use quorate_transport::channel::{ChannelTransport, Config, Publisher, Receiver, Sender};
 use quorate_transport::conformance::{Cluster, Members};
-use quorate_transport::{Access, BootId, ClusterId, NodeId, Transport};
+use quorate_transport::{Access, ClusterId, NodeId, Transport};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use quorate_transport::channel::{ChannelTransport, Publisher, Receiver};
+use quorate_transport::error::AddressError;
 use quorate_transport::{
-    Access, AddressError, Body, CallError, Handler, Incoming, Message, NodeId, NodeIdentity, PeerEvent,
-    ProtocolId, SendError, Status, StatusCode, Transport,
+    Access, Body, CallError, Handler, Incoming, Message, NodeId, NodeIdentity, PeerEvent, ProtocolId,
+    SendError, Status, StatusCode, Transport,
 };
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate_transport::channel::ChannelTransport;
-use quorate_transport::{CallError, Reason, Transport};
+use quorate_transport::error::Reason;
+use quorate_transport::{CallError, Transport};
 use tokio::time::{Instant, sleep};
 
 use super::bus::{Bus, is_greeting};

@@ -1,4 +1,4 @@
-use quorate_transport::Bincode;
+use quorate_transport::codec::Bincode;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 

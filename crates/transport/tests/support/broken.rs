@@ -6,10 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{BootId, ClusterId, NodeId};
+use quorate_transport::backend::PeerEventSender;
+use quorate_transport::error::{AddressError, RegisterError};
+use quorate_transport::memory::{MemoryConfig, MemoryTransport};
 use quorate_transport::{
-    AddressError, Body, CallError, Handler, Incoming, MemoryConfig, MemoryNetwork, MemoryTransport, Message,
-    NodeIdentity, PeerEvent, PeerEventSender, PeerEvents, ProtocolId, RegisterError, Registration, SendError,
-    Status, Transport, conformance,
+    Body, CallError, Handler, Incoming, MemoryNetwork, Message, NodeIdentity, PeerEvent, PeerEvents,
+    ProtocolId, Registration, SendError, Status, Transport, conformance,
 };
 use tokio::sync::Notify;
 
@@ -290,6 +292,6 @@ impl conformance::Cluster for BrokenCluster {
     }
 
     async fn heal(&mut self, _a: usize, _b: usize) {
-        self.across.network.mend_all();
+        self.across.network.heal_all();
     }
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use quorate_core::{ClusterId, NodeId};
-use quorate_transport::{MemoryConfig, MemoryNetwork, Transport, conformance};
+use quorate_transport::memory::MemoryConfig;
+use quorate_transport::{MemoryNetwork, Transport, conformance};
 
 type Decorate = Box<dyn Fn(Arc<dyn Transport>) -> Arc<dyn Transport> + Send + Sync>;
 

@@ -10,7 +10,7 @@ use rustix::fs::{
 };
 use rustix::io::retry_on_intr;
 
-use crate::Open;
+use crate::disk::Open;
 use crate::names::is_own;
 
 /// An open directory. Names are resolved in it, wherever it has been moved.

@@ -7,7 +7,7 @@ use std::io;
 use std::os::windows::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::Open;
+use crate::disk::Open;
 use crate::names::is_own;
 
 /// An open directory. Its path stays valid, because Windows renames no directory that holds an open file.

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use quorate_core::Rng;
 
 use super::{Chances, CrashFates, Tear};
-use crate::Open;
+use crate::disk::Open;
 
 /// The disk's durable state and its unsynced changes.
 #[derive(Clone, Debug)]

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use quorate_core::Rng;
-use quorate_wal::{Disk, Error, Log, StreamId};
+use quorate_wal::disk::Disk;
+use quorate_wal::{Error, Log, StreamId};
 
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Stream {

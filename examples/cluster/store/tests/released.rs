@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use quorate_raft::{Config, Log, Node, Storage};
+use quorate_raft::storage::Storage;
+use quorate_raft::{Config, Log, Node};
 use quorate_test_support::releases;
 use quorate_transport::MemoryNetwork;
 

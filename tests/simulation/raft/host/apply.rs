@@ -3,11 +3,9 @@
 use std::time::{Duration, SystemTime};
 
 use quorate_core::Time;
-use quorate_raft::engine::{Applier, ApplyError, EngineInput, SnapshotView};
-use quorate_raft::{
-    ApplyContext, Committed, EntryId, EntryPayload, Index, Input, ProposeError, ReadId, SnapshotMeta,
-    StateMachine,
-};
+use quorate_raft::engine::{Applier, ApplyError, Committed, EngineInput, Input, ReadId, SnapshotView};
+use quorate_raft::storage::{EntryId, EntryPayload, Index, SnapshotMeta};
+use quorate_raft::{ApplyContext, ProposeError, StateMachine};
 use quorate_sim::Violation;
 
 use super::{Host, Task};

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use quorate_core::Time;
-use quorate_raft::engine::{EncodedCommand, Engine, EngineInput, Proposal, ReadLevel};
-use quorate_raft::{Input, ProposalId, ReadId};
+use quorate_raft::engine::{
+    EncodedCommand, Engine, EngineInput, Input, Proposal, ProposalId, ReadId, ReadLevel,
+};
 
 use super::Host;
 use super::apply::Apply;

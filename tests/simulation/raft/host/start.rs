@@ -5,8 +5,12 @@ use std::rc::Rc;
 
 use quorate_core::{BootId, Time};
 use quorate_raft::engine::{Applier, Engine};
-use quorate_raft::{Misconfiguration, Raft, StartError, Storage};
-use quorate_sim::{Start, Trace, Violation};
+use quorate_raft::error::{Misconfiguration, StartError};
+use quorate_raft::legacy::Raft;
+use quorate_raft::storage::Storage;
+use quorate_sim::Violation;
+use quorate_sim::node::Start;
+use quorate_sim::traces::Trace;
 
 use super::{
     Application, Directory, Disk, Host, Machine, Options, Recovery, Release, Shadow, Transfers, Uplink,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_raft::{Payload, SnapshotProgress};
+use quorate_raft::wire::{Payload, SnapshotProgress};
 
 use super::Host;
 

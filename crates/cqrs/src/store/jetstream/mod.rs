@@ -14,9 +14,9 @@ use quorate_core::Outcome;
 use quorate_messaging::internal::in_abortable_task;
 use quorate_messaging::nats::Connection;
 use quorate_messaging::nats::api::{Api, Failure, Retry, Select, StreamInfo, StreamState, Updates};
+use quorate_messaging::nats::async_nats::HeaderMap;
 use quorate_messaging::nats::async_nats::jetstream::ErrorCode;
 use quorate_messaging::nats::async_nats::jetstream::message::StreamMessage;
-use quorate_messaging::nats::async_nats::{Client, HeaderMap};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -90,11 +90,6 @@ impl JetStream {
         let api = Arc::new(api);
         let limiter = Arc::new(Limiter::new(Arc::clone(&api), config.clone()));
         Ok(Self { api, config, changes, notifier, limiter, has_value_limit })
-    }
-
-    /// [`open`](Self::open) for a client of async-nats 0.46.
-    pub async fn connect(client: Client, config: JetStreamConfig) -> Result<Self, Error> {
-        Self::open(client, config).await
     }
 
     fn subject(&self, stream: &StreamId) -> String {

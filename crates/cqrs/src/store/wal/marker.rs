@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use quorate_wal::Disk;
+use quorate_wal::disk::Disk;
 
 use super::Shared;
 

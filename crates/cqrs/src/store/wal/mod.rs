@@ -7,7 +7,8 @@ use async_trait::async_trait;
 use futures_util::FutureExt;
 use quorate_core::Outcome;
 use quorate_messaging::internal::in_abortable_task;
-use quorate_wal::{Disk, Log};
+use quorate_wal::Log;
+use quorate_wal::disk::Disk;
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::task::{JoinError, spawn_blocking};
 
@@ -41,7 +42,7 @@ struct Shared<D: Disk> {
 type Reply = oneshot::Sender<Result<u64, Error>>;
 
 #[cfg(any(unix, windows))]
-impl Wal<quorate_wal::Directory> {
+impl Wal<quorate_wal::disk::Directory> {
     /// Opens or creates the store in a directory of its own. It reads all commits to build its index.
     ///
     /// After the first start, use [`open_existing`](Self::open_existing), so that a missing volume is an

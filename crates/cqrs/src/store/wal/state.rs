@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 
 use quorate_core::Outcome;
-use quorate_wal::{Disk, Log, StreamId as LogStream};
+use quorate_wal::disk::Disk;
+use quorate_wal::{Log, StreamId as LogStream};
 
 use crate::store::index::Index;
 use crate::{Commit, Error, StreamId};

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Buf;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::FOREIGN;
@@ -107,7 +107,7 @@ impl Blocks {
     /// Finds a truncation or a deletion.
     pub(super) fn check_length(&self) -> io::Result<()> {
         let state = self.state();
-        match self.file.len() {
+        match self.file.len().map_err(io::Error::from) {
             Ok(length) if length < file_length(state.length) => Err(self.damage.report(TRUNCATED)),
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 Err(self.damage.report("the file was deleted"))
@@ -165,7 +165,7 @@ impl Blocks {
             return Ok(());
         }
         self.file.write(offset, expected)?;
-        self.file.sync_data()
+        Ok(self.file.sync_data()?)
     }
 
     fn compare(&self, page: u64, checksum: [u8; 4], group: &Group) -> io::Result<()> {
@@ -188,7 +188,7 @@ impl Blocks {
     }
 
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read(offset, out).map_err(|error| match error.kind() {
+        self.file.read(offset, out).map_err(io::Error::from).map_err(|error| match error.kind() {
             ErrorKind::UnexpectedEof => self.damage.report(TRUNCATED),
             _ => error,
         })
@@ -243,11 +243,11 @@ impl Blocks {
 }
 
 impl StorageBackend for Blocks {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.state().length)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         if offset + out.len() as u64 <= HEADER_BYTES as u64 {
             out.copy_from_slice(&self.state().header[offset as usize..][..out.len()]);
             return Ok(());
@@ -266,7 +266,7 @@ impl StorageBackend for Blocks {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.damage.check()?;
         if offset + data.len() as u64 <= HEADER_BYTES as u64 {
             self.state().header[offset as usize..][..data.len()].copy_from_slice(data);
@@ -298,7 +298,7 @@ impl StorageBackend for Blocks {
     }
 
     /// No header on disk ever claims more than the file has.
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         self.damage.check()?;
         if length >= self.len()? {
             self.file.set_len(file_length(length))?;
@@ -321,7 +321,7 @@ impl StorageBackend for Blocks {
 
     /// A crash tears at most one copy of the header. Both are current on return, so damage to one brings back
     /// no commit whose pages have been reused.
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.damage.check()?;
         self.write_checksums()?;
         let mut state = self.state();
@@ -341,7 +341,7 @@ impl StorageBackend for Blocks {
         Ok(())
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 }

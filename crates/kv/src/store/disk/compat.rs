@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use redb::{ReadOnlyTable, ReadableDatabase, TableDefinition, TableError};
+use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, TableError};
 
 use super::blocks::TRUNCATED;
 use super::overlay::Overlay;

@@ -178,7 +178,7 @@ impl Locked {
     }
 
     fn new(file: File, lock: fn(&FileBackend) -> Result<bool, BackendError>) -> io::Result<Self> {
-        let backend = FileBackend::new(file.try_clone()?).map_err(io::Error::other)?;
+        let backend = FileBackend::new(file.try_clone()?);
         match lock(&backend) {
             Ok(true) | Err(BackendError::Unsupported) => {
                 Ok(Self { backend, file, unsynced: AtomicUsize::new(0) })
@@ -211,38 +211,38 @@ impl Locked {
 
 impl StorageBackend for Locked {
     /// Fails with `NotFound` for a deleted file, to which writes would still succeed.
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         let metadata = self.file.metadata()?;
         #[cfg(unix)]
         if std::os::unix::fs::MetadataExt::nlink(&metadata) == 0 {
-            return Err(ErrorKind::NotFound.into());
+            return Err(io::Error::from(ErrorKind::NotFound).into());
         }
         Ok(metadata.len())
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.backend.read(offset, out)
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         self.backend.set_len(length)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.unsynced.store(0, Ordering::Relaxed);
         self.backend.sync_data()
     }
 
     /// Syncs along the way, because one large sync at the end of a flush would hold up the syncs of Raft's
     /// log on the same disk.
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         if self.unsynced.fetch_add(data.len(), Ordering::Relaxed) >= UNSYNCED_BYTES_MAX {
             self.sync_data()?;
         }
         self.backend.write(offset, data)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.backend.close()
     }
 }

@@ -112,7 +112,7 @@ impl Redb {
 
     /// The digest and the checkpoint of the last write.
     pub(super) fn head(&self) -> io::Result<(u64, Option<Bytes>)> {
-        let stored = self.run(|| Ok(self.database.begin_read()?.open_table(HEAD)?.get(&[][..])?))?;
+        let stored = self.run(|| Ok(self.database.begin_read()?.open_table(HEAD)?.get_owned(&[][..])?))?;
         let stored = stored.ok_or_else(|| self.damage.report("the checkpoint is missing"))?;
         rows::decode(verified(&[], stored.value(), &self.damage)?)
     }

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::mpsc::Sender;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::blocks::BLOCK;
 
@@ -36,11 +36,11 @@ impl Overlay {
 }
 
 impl StorageBackend for Overlay {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.changes().length)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         for (offset, part) in (offset..).step_by(BLOCK).zip(out.chunks_mut(BLOCK)) {
             match self.changes().blocks.get(&offset).and_then(|block| block.get(..part.len())) {
                 Some(block) => part.copy_from_slice(block),
@@ -53,16 +53,16 @@ impl StorageBackend for Overlay {
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         self.changes().length = length;
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.changes().blocks.extend((offset..).step_by(BLOCK).zip(data.chunks(BLOCK).map(Vec::from)));
         Ok(())
     }

@@ -29,7 +29,7 @@ pub(super) struct Stored {
     _replaced: Arc<OnceLock<redb::Database>>,
 }
 
-type StoredRow = (AccessGuard<'static, Raw>, AccessGuard<'static, Raw>);
+type StoredRow<'a> = (AccessGuard<'a, Raw>, AccessGuard<'a, Raw>);
 
 impl Stored {
     pub(super) fn new(
@@ -56,13 +56,18 @@ impl Stored {
         pointer.follow(key, values, &self.damage)
     }
 
-    fn rows(&self, table: &ReadOnlyTable, start: &[u8], end: &[u8]) -> redb::Result<Rows<'_>> {
+    fn rows<'a>(&'a self, table: &'a ReadOnlyTable, start: &[u8], end: &[u8]) -> redb::Result<Rows<'a>> {
         let range = table.range(start..end)?;
         Ok(Box::new(ReadAhead { stored: self, range, ahead: VecDeque::new(), count: 1 }))
     }
 
-    fn history(&self, table: &ReadOnlyTable, start: Vec<u8>, end: Vec<u8>) -> redb::Result<Rows<'_>> {
-        let decode = |block: redb::Result<StoredRow>| {
+    fn history<'a>(
+        &'a self,
+        table: &'a ReadOnlyTable,
+        start: Vec<u8>,
+        end: Vec<u8>,
+    ) -> redb::Result<Rows<'a>> {
+        let decode = |block: redb::Result<StoredRow<'a>>| {
             let (last, stored) = block.map_err(|error| self.damage.explain(error))?;
             row_block::decode(&verified(last.value(), stored.value(), &self.damage)?)
         };
@@ -89,7 +94,7 @@ impl View for Stored {
             let block = verified_in_place(last.value(), block.value(), &self.damage)?;
             return Ok(row_block::find(block, key)?.map(Bytes::copy_from_slice));
         }
-        let stored = ReadableTable::get(table, key).map_err(|error| self.damage.explain(error))?;
+        let stored = table.get(key).map_err(|error| self.damage.explain(error))?;
         stored.map(|stored| self.value(key, stored.value())).transpose()
     }
 
@@ -121,8 +126,8 @@ impl View for Stored {
 /// is cold.
 struct ReadAhead<'a> {
     stored: &'a Stored,
-    range: redb::Range<'static, Raw, Raw>,
-    ahead: VecDeque<redb::Result<StoredRow>>,
+    range: redb::Range<'a, Raw, Raw>,
+    ahead: VecDeque<redb::Result<StoredRow<'a>>>,
     /// How many rows it has last read ahead. That doubles each time, so a short scan reads little in vain.
     count: usize,
 }

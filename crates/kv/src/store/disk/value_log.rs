@@ -12,6 +12,7 @@ use std::io;
 
 use bytes::Bytes;
 use quorate_core::wire::Error;
+use redb::ReadableTable;
 
 pub(super) use self::writer::{KeyWriter, Position};
 use super::row_block;

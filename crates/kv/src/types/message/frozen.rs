@@ -4,7 +4,7 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use quorate_transport::{Codec, SelfDescribing};
+use quorate_transport::codec::{Codec, SelfDescribing};
 
 use super::{Command, Event, Query, Reply, StoreQuery};
 use crate::types::error::{Refusal, Size};

@@ -6,7 +6,8 @@ use quorate_core::StoreId;
 
 use super::{decode, encode};
 use crate::envelope::{Changes, Envelope, Header, Page, Payload, Protocol, Pull};
-use crate::{Place, Scope, wire};
+use crate::protocol::Place;
+use crate::{Scope, wire};
 
 #[test]
 fn pulls_are_frozen() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Rng};
-use quorate_multi_leader::Node;
+use quorate_multi_leader::protocol::Node;
 use quorate_sim::{Swarm, Violation};
 
 use crate::sites::host::{ask, restart, run_for, site};
@@ -91,7 +91,7 @@ impl Extremes {
         ask(world, 1, delete("often"));
         run_for(world, pause)?;
         keys.iter().for_each(|key| rot(world, self.rng.range(1..3), key));
-        world.mend(cut);
+        world.heal_fault(cut);
         let later: BTreeSet<Bytes> = (1..count).map(|at| format!("later/{at}").into()).collect();
         (1..count).for_each(|at| _ = ask(world, at, put(&format!("later/{at}"), &"long".repeat(600))));
         for _ in 0..8 {

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_replication::quorum::view::Zone;
-use quorate_replication::quorum::{Config, Keyspace, KeyspaceId, Member, Seed, Store, admin};
+use quorate_replication::quorum::view::{Member, Zone};
+use quorate_replication::quorum::{Config, Keyspace, KeyspaceId, Seed, Store, admin};
 use quorate_transport::{Registration, Transport};
 
 use self::file::StoreFile;

@@ -242,7 +242,7 @@ pub(crate) fn stored_keyspaces(
 }
 
 /// Whether these are the entries of a node that has caught up.
-#[cfg(feature = "backup")]
+#[cfg(feature = "driver")]
 pub(crate) fn is_caught_up(recovered: &Recovered) -> bool {
     let standing = Entries::new(recovered).read(STATE_STANDING, Standing::decode);
     matches!(standing, Ok(Some(Standing { is_caught_up: true, .. })))

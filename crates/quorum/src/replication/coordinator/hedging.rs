@@ -10,14 +10,12 @@ use quorate_core::Time;
 
 use super::percentile::Percentile;
 use crate::types::config::Hedge;
-#[cfg(feature = "analysis")]
 use crate::types::staleness::AnswerTimes;
 
 /// Replica response times, and the budget for hedged requests.
 #[derive(Clone)]
 pub(super) struct Hedging {
     p95: Percentile,
-    #[cfg(feature = "analysis")]
     pub(super) times: AnswerTimes,
     /// In hundredths of a hedge.
     budget: u32,
@@ -25,12 +23,7 @@ pub(super) struct Hedging {
 
 impl Default for Hedging {
     fn default() -> Self {
-        Self {
-            p95: Percentile::default(),
-            #[cfg(feature = "analysis")]
-            times: AnswerTimes::default(),
-            budget: BUDGET_MAX,
-        }
+        Self { p95: Percentile::default(), times: AnswerTimes::default(), budget: BUDGET_MAX }
     }
 }
 
@@ -58,18 +51,12 @@ impl Hedging {
         true
     }
 
-    #[cfg_attr(
-        not(feature = "analysis"),
-        expect(unused_variables, reason = "only the analysis uses write times")
-    )]
     pub(super) fn written(&mut self, took: Duration) {
-        #[cfg(feature = "analysis")]
         self.times.written(took);
     }
 
     pub(super) fn read(&mut self, now: Time, took: Duration) {
         self.p95.record(now, took);
-        #[cfg(feature = "analysis")]
         self.times.read(took);
     }
 }

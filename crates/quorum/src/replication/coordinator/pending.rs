@@ -1,7 +1,5 @@
 //! The state of one operation.
 
-#![cfg_attr(not(feature = "consensus"), expect(dead_code, reason = "the phases of Paxos do not occur"))]
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 

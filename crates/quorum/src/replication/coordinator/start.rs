@@ -39,7 +39,7 @@ impl Coordinator {
 
     /// Starts a read for a backup. The reply is a [`Done::Value`](crate::types::operation::Done::Value) with
     /// the merged records of a quorum.
-    #[cfg(all(feature = "backup", feature = "scan"))]
+    #[cfg(feature = "driver")]
     pub(crate) fn export(&mut self, cx: &mut Ctx, peers: &mut Peers, id: OperationId, key: Key) {
         let action = match cx.manner_of(key.keyspace) {
             Some(Manner::Register) => Action::ReadRegister,

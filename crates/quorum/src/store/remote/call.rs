@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Outcome};
 use quorate_storage::error::WireError;
-use quorate_transport::{Access, CallError, Message, Reason, StatusCode};
+use quorate_transport::error::Reason;
+use quorate_transport::{Access, CallError, Message, StatusCode};
 use tokio::time::Instant;
 
 use super::protocol::{Fault, Request, Response};

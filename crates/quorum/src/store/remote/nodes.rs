@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_transport::{AddressError, CallError, Message, ProtocolId, Refusal, StatusCode, Transport};
+use quorate_transport::error::{AddressError, Refusal};
+use quorate_transport::{CallError, Message, ProtocolId, StatusCode, Transport};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 

@@ -30,12 +30,10 @@ struct Found {
     addresses: Addresses,
     /// The replication factor that the application has configured, which the cluster's view may not have.
     replicas: u8,
-    #[cfg_attr(not(feature = "procedures"), expect(dead_code, reason = "only a procedure adds a node"))]
     join: Join,
 }
 
 /// What a node with a seed needs to add itself.
-#[cfg_attr(not(feature = "procedures"), allow(dead_code, reason = "only a procedure adds a node"))]
 struct Join {
     member: Member,
     /// Whether the storage had no view.
@@ -107,7 +105,6 @@ impl Builder {
         let boot = BootId::new(random()?);
         let mut core = Node::new(self.config.clone(), metadata, boot, random()?, Time::ZERO)?;
         core.allow_self_describing(self.self_describing);
-        #[cfg(feature = "procedures")]
         self.join(&mut core, &found);
         core.store_catalog(&catalog);
         let Addresses(addresses) = core.addresses();
@@ -170,11 +167,8 @@ impl Builder {
             is_ready: host.is_ready.subscribe(),
             progress: host.progress.subscribe(),
             self_describing: host.self_describing.subscribe(),
-            #[cfg(feature = "analysis")]
             times: host.times.subscribe(),
-            #[cfg(feature = "backup")]
             source: storage.source,
-            #[cfg(feature = "procedures")]
             replicas_max: config.replicas_max(self.transport.body_max()),
             #[cfg(feature = "typed")]
             encodings: crate::store::typed::EncodingSettings::new(&config, &self.self_describing_merges),
@@ -185,7 +179,6 @@ impl Builder {
     }
 }
 
-#[cfg(feature = "procedures")]
 impl Builder {
     /// Has a node with a seed add itself to a cluster that lacks it.
     fn join(&self, core: &mut Node, found: &Found) {

@@ -23,7 +23,6 @@ pub(super) struct Recovery {
 pub(super) struct OpenStorage {
     pub(super) disk: Disk,
     pub(super) cluster: ClusterName,
-    #[cfg(feature = "backup")]
     pub(super) source: quorate_storage::internal::Source,
 }
 
@@ -58,7 +57,6 @@ impl Builder {
 }
 
 impl Reader {
-    #[cfg_attr(not(feature = "backup"), expect(unused_variables, reason = "only backups read the hints"))]
     fn read(mut self) -> Result<Recovery, StartError> {
         let metadata = self.storage.recover()?;
         Tenant::Quorums.check(&metadata.states)?;
@@ -67,7 +65,6 @@ impl Reader {
         let is_keyspace_free = !self.config.keyspaces.contains_key(&HINTS);
         let (log, weak_log) = hints::shared::open(self.hints, is_keyspace_free.then(|| self.storage.clone()));
         let storage = OpenStorage {
-            #[cfg(feature = "backup")]
             source: quorate_storage::internal::Source {
                 local: self.local,
                 storage: self.storage.downgrade(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::Schema;
 use quorate_storage::KeyspaceId;
-use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};
+use quorate_transport::codec::{Bincode, Codec, CodecError, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};

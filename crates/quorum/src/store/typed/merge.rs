@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use bytes::Bytes;
 use quorate_core::Schema;
 use quorate_storage::MergeFn;
-use quorate_transport::Codec;
+use quorate_transport::codec::Codec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

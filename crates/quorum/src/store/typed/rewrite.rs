@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::Schema;
-use quorate_transport::{Codec, SelfDescribing};
+use quorate_transport::codec::{Codec, SelfDescribing};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 

@@ -5,7 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_quorum::{Member, View};
+use quorate_quorum::View;
+use quorate_quorum::view::Member;
 use quorate_sim::{Violation, World};
 
 use super::super::disk::Disk;
@@ -47,7 +48,7 @@ impl Scenario {
         self.serve(Duration::from_secs(1))?;
         self.world.task(view.members[1].node, Duration::ZERO, Task::View(joint));
         self.serve(Duration::from_secs(8))?;
-        self.world.mend(cut);
+        self.world.heal_fault(cut);
         self.world.run_until(self.world.now() + QUIET)?;
         self.rest()
     }
@@ -74,7 +75,7 @@ impl Scenario {
             let empty = Disk::new(&mut self.rng);
             self.swap_disk(node, empty)?;
         }
-        self.world.mend(cut);
+        self.world.heal_fault(cut);
         self.serve(Duration::from_secs(2))?;
         // With more replicas, the two nodes do not wait for each other, so there is no loss to accept.
         let is_loss = view.members.len().min(view.replicas.into()) == 3;
@@ -113,7 +114,7 @@ impl Scenario {
                 if view.is_member(node) { disk.restored(&mut self.rng) } else { Disk::new(&mut self.rng) };
             self.swap_disk(node, disk)?;
         }
-        self.world.mend(cut);
+        self.world.heal_fault(cut);
         self.await_members(view)?;
         self.read_all()
     }

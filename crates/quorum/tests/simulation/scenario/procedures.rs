@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::NodeId;
+use quorate_quorum::View;
 use quorate_quorum::procedure::{Completed, MemberChange, Procedure};
-use quorate_quorum::{Member, View};
+use quorate_quorum::view::Member;
 use quorate_sim::Violation;
 
 use super::super::disk::Disk;
@@ -16,7 +17,7 @@ impl Scenario {
     pub(super) fn call_procedures(&mut self) -> Result<(), Violation> {
         self.change = self.world.now() + self.rng.duration(Duration::ZERO..self.options.change_every * 2);
         if let Some(cut) = self.split.take() {
-            self.world.mend(cut);
+            self.world.heal_fault(cut);
         } else if self.splits && self.rng.chance(400_000) {
             // One node misses writes, or takes writes that the others miss, just before a change.
             let node = self.any_node();
@@ -153,7 +154,7 @@ impl Scenario {
 
     /// Lets the calls that are still running end, and completes what the older calls have left open.
     pub(super) fn end_changes(&mut self) -> Result<(), Violation> {
-        self.split.take().into_iter().for_each(|cut| self.world.mend(cut));
+        self.split.take().into_iter().for_each(|cut| self.world.heal_fault(cut));
         let limit = self.world.now() + QUIET * 2;
         let mut quiet_since = self.world.now();
         while self.world.now() < limit {

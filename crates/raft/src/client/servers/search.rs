@@ -7,7 +7,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_core::NodeId;
-use quorate_transport::{AddressError, Refusal, Transport};
+use quorate_transport::Transport;
+use quorate_transport::error::{AddressError, Refusal};
 use tokio::time::timeout;
 
 pub(super) struct Search {

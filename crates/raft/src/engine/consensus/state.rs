@@ -47,7 +47,7 @@ pub(crate) struct State {
     disk: StoreId,
     /// The node and the cluster that the storage belongs to. It is stored inside the hard state.
     identity: Identity,
-    /// False behind [`Raft`](crate::Raft), whose outputs cannot express cluster management.
+    /// False behind [`Raft`](crate::legacy::Raft), whose outputs cannot express cluster management.
     pub(crate) managed: bool,
     pub(crate) driver: Driver,
 

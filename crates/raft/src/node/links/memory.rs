@@ -19,7 +19,8 @@ use crate::types::message::Message;
 ///
 /// ```
 /// # use quorate_raft::state_machine::RestoreError;
-/// # use quorate_raft::{Bytes, StateMachine};
+/// # use quorate_raft::state_machine::Bytes;
+/// # use quorate_raft::StateMachine;
 /// # #[derive(Default)]
 /// # struct Register(Bytes);
 /// # impl StateMachine for Register {

@@ -3,7 +3,8 @@
 use std::sync::Weak;
 
 use quorate_core::NodeId;
-use quorate_transport::{PeerEvent, PeerEvents, Refusal, Transport};
+use quorate_transport::error::Refusal;
+use quorate_transport::{PeerEvent, PeerEvents, Transport};
 
 /// Calls `report` with the node that was dialled and the one that answered, if the transport has no address
 /// for that.

@@ -10,9 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_driver::network::Network;
-use quorate_transport::{
-    AddressError, Body, Incoming, Lane, ProtocolId, SendError, Status, StatusCode, Transport,
-};
+use quorate_transport::error::AddressError;
+use quorate_transport::{Body, Incoming, Lane, ProtocolId, SendError, Status, StatusCode, Transport};
 use tokio::task::JoinSet;
 
 use super::heartbeats::{self, Heartbeats};
@@ -39,7 +38,8 @@ pub const RAFT_PROTOCOL: ProtocolId = ProtocolId::new(0x0001);
 ///
 /// ```
 /// # use quorate_raft::state_machine::RestoreError;
-/// # use quorate_raft::{Bytes, StateMachine};
+/// # use quorate_raft::state_machine::Bytes;
+/// # use quorate_raft::StateMachine;
 /// # #[derive(Default)]
 /// # struct Register(Bytes);
 /// # impl StateMachine for Register {

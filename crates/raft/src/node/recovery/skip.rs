@@ -12,7 +12,7 @@ use crate::types::identity::Identity;
 /// [`force_recover`](super::force_recover) does. Returns the last entry of the log.
 ///
 /// Use it only if all members stop at entry `index`, and on the one with the highest
-/// [`Status::last`](crate::Status::last). All other entries stay. The other members rejoin empty, so none can
+/// [`Status::last`](crate::status::Status::last). All other entries stay. The other members rejoin empty, so none can
 /// apply the command. Its session is closed, so that a retry does not bring it back; the session's later
 /// commands fail too. See the [procedure](crate::manual::operations#skip-a-poison-command).
 ///

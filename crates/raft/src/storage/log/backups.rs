@@ -5,7 +5,7 @@
 
 use std::io::{self, BufWriter, Write};
 
-use quorate_wal::{Disk, File, Open};
+use quorate_wal::disk::{Disk, File, Open};
 
 use crate::storage::streams::WriteBackup;
 use crate::types::entry::Index;

@@ -4,7 +4,8 @@
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use bytes::Bytes;
-use quorate_wal::{Disk, Sealed};
+use quorate_wal::Sealed;
+use quorate_wal::disk::Disk;
 
 use super::backups;
 use super::errors::{failed, reading};

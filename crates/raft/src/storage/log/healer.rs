@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
-use quorate_wal::disk::{has_log, is_log_file, set_aside};
-use quorate_wal::{Config, Disk, Log as Wal, Salvage, StreamId};
+use quorate_wal::disk::{Disk, has_log, is_log_file, set_aside};
+use quorate_wal::{Config, Log as Wal, Salvage, StreamId};
 
 use super::errors::{damaged, failed, opening};
 use super::identities::{Identities, recorded};

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_wal::{Disk, Error as WalError, Scrub};
+use quorate_wal::disk::Disk;
+use quorate_wal::{Error as WalError, Scrub};
 
 use super::errors::failed;
 use super::files::group_of;

@@ -1,6 +1,6 @@
 //! Reads a group's state at a start, and finishes what a crash has interrupted.
 
-use quorate_wal::Disk;
+use quorate_wal::disk::Disk;
 
 use super::Log;
 use super::errors::{damaged, failed, reading};

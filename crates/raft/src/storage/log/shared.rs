@@ -6,7 +6,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use quorate_wal::Disk;
+use quorate_wal::disk::Disk;
 
 use super::files::CurrentFiles;
 use super::healer::Healer;

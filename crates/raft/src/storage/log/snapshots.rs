@@ -1,6 +1,6 @@
 //! A group's snapshot, which is the file `snapshot-GROUP-TERM-INDEX` beside the WAL.
 
-use quorate_wal::Disk;
+use quorate_wal::disk::Disk;
 
 use super::Log;
 use super::errors::{damaged, failed, reading};

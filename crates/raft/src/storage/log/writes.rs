@@ -1,6 +1,6 @@
 //! Applies a [`Write`] to a group's stream of the WAL.
 
-use quorate_wal::Disk;
+use quorate_wal::disk::Disk;
 
 use super::errors::failed;
 use super::shared::lock;

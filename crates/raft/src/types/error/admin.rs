@@ -21,7 +21,7 @@ pub enum AdminError {
          `format_version` 2 and links that support envelopes"
     )]
     NotUpgraded,
-    /// The precondition of [`Change::if_version`](crate::Change::if_version) failed.
+    /// The precondition of [`Change::if_version`](crate::types::membership::Change::if_version) failed.
     #[error("not done: the membership has version {actual}, not {expected}; read the member list again")]
     #[non_exhaustive]
     VersionMismatch {

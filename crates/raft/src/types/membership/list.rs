@@ -11,7 +11,8 @@ use super::{Configuration, Goal};
 ///
 /// ```
 /// # use quorate_raft::state_machine::RestoreError;
-/// # use quorate_raft::{Bytes, StateMachine};
+/// # use quorate_raft::state_machine::Bytes;
+/// # use quorate_raft::StateMachine;
 /// # #[derive(Default)]
 /// # struct Register(Bytes);
 /// # impl StateMachine for Register {

@@ -12,12 +12,12 @@ use crate::types::identity::Instance;
 use crate::types::wire::WireError;
 use crate::types::wire::reader::{Reader, ReaderExt};
 
-/// What a [`DiskStateMachine`](crate::DiskStateMachine) stores with its state: the last applied entry, the
+/// What a [`DiskStateMachine`](crate::state_machine::DiskStateMachine) stores with its state: the last applied entry, the
 /// cluster's identity, the clocks and the client sessions.
 ///
 /// It has under 100 bytes, plus about 60 bytes and the last response for each session in use. Idle sessions
 /// move to a file beside the log. That needs format 2.1 and a storage with
-/// [`SnapshotFiles`](crate::SnapshotFiles), such as `Log`.
+/// [`SnapshotFiles`](crate::storage::SnapshotFiles), such as `Log`.
 #[doc(alias("applied index"))]
 #[derive(Clone, Default)]
 pub struct Checkpoint {

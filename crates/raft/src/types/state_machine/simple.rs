@@ -6,7 +6,7 @@ use std::{io, panic, thread};
 use bytes::Bytes;
 use quorate_core::Schema;
 use quorate_core::schema::Dropped;
-use quorate_transport::{Bincode, Codec, CodecError, SelfDescribing};
+use quorate_transport::codec::{Bincode, Codec, CodecError, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -23,7 +23,7 @@ use crate::types::typed::{self, Typed};
 /// gain fields and variants later; see
 /// [changing the state machine](crate::manual::changing_the_state_machine). Applies wait while the state is
 /// encoded, so this suits states of up to some tens of megabytes. If the state does not decode from its own
-/// snapshot, the node keeps its log and emits [`Event::SnapshotFailed`](crate::Event::SnapshotFailed).
+/// snapshot, the node keeps its log and emits [`Event::SnapshotFailed`](crate::status::Event::SnapshotFailed).
 ///
 /// ```
 /// use quorate_raft::{ApplyContext, SerdeStateMachine, state_machine::Schema};
@@ -59,7 +59,7 @@ pub trait SerdeStateMachine: Serialize + DeserializeOwned + Send + Sync + 'stati
 
     /// What happens to stored fields that the state or a command lacks. Set it to [`Schema::exact`], so that
     /// the node stops instead of losing them. The default drops them, and emits
-    /// [`Event::FieldsDropped`](crate::Event::FieldsDropped).
+    /// [`Event::FieldsDropped`](crate::status::Event::FieldsDropped).
     const SCHEMA: Schema = Schema::lenient();
 
     /// The version of this program's commands and state. Raise it with each change of the types or of

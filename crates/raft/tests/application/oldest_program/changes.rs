@@ -2,8 +2,10 @@
 
 use std::collections::HashMap;
 
+use quorate_raft::error::Outcome;
 use quorate_raft::state_machine::Schema;
-use quorate_raft::{ApplyContext, Event, Node, Outcome, ProposeError, SerdeStateMachine};
+use quorate_raft::status::Event;
+use quorate_raft::{ApplyContext, Node, ProposeError, SerdeStateMachine};
 use serde::{Deserialize, Serialize};
 
 use super::{drain, upgrade};

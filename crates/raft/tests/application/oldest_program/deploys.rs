@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_raft::client::{Client, Server, ServerConfig};
-use quorate_raft::{Change, Config, Handle, Node, NodeId, Outcome};
-use quorate_transport::{Faults, Faulty, MemoryNetwork};
+use quorate_raft::error::Outcome;
+use quorate_raft::members::Change;
+use quorate_raft::{Config, Handle, Node, NodeId};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::faulty::{Faults, Faulty};
 use quorate_wal::SimulatedDisk;
 use tokio::time::{Instant, sleep};
 

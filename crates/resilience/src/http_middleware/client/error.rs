@@ -13,7 +13,7 @@ use crate::retry::NoRetry;
 /// A request got no response, or its response broke off.
 ///
 /// [`outcome`](Self::outcome) says whether it may have taken effect, and [`downcast_ref`](Self::downcast_ref)
-/// finds a cause such as a [`Rejected`](crate::Rejected), an `io::Error` or the inner client's error.
+/// finds a cause such as a [`Rejected`](crate::error::Rejected), an `io::Error` or the inner client's error.
 ///
 /// With the `tonic` feature, tonic reports a timeout as `DEADLINE_EXCEEDED` and other failures as
 /// `UNAVAILABLE`. The `source` of that `Status` is this error.

@@ -11,7 +11,7 @@ use crate::retry::Failure;
 /// A shared handle to any kind of retry budget.
 ///
 /// [`RetryPolicy::with_budget`](crate::RetryPolicy::with_budget) and
-/// [`HedgePolicy::new`](crate::HedgePolicy::new) accept an `Arc` of any of the three kinds.
+/// [`HedgePolicy::new`](crate::hedge::HedgePolicy::new) accept an `Arc` of any of the three kinds.
 ///
 /// ```
 /// use std::sync::Arc;

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use quorate_core::NodeId;
 
 use super::{Diff, Moved, SLOT_MASK};
+use crate::Error;
 use crate::encoding::{Kind, Reader, Writer};
-use crate::{Error, KeyHash, PlacementId};
+use crate::hash::{KeyHash, PlacementId};
 
 impl Diff {
     /// Encodes the diff in about 12 bytes per range. Sending both rings is smaller, if the receiver can build

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::schema::{Author, Dropped};
-use quorate_transport::SelfDescribing;
+use quorate_transport::codec::SelfDescribing;
 use serde::{Deserialize, Serialize};
 
 use super::{Contents, RestoreState, Sessions};

@@ -6,8 +6,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_core::{BootId, NodeId, Time};
-use quorate_sim::{Action, DiskPromise, Event, Start};
-use quorate_single_leader::{Config, Message, Node, Recovered, Request, wire};
+use quorate_sim::faults::DiskPromise;
+use quorate_sim::node::Start;
+use quorate_sim::{Action, Event};
+use quorate_single_leader::protocol::{Message, Node, Recovered, Request};
+use quorate_single_leader::{Config, wire};
 use quorate_storage::SimulatedStorage;
 
 use crate::groups::disks;

@@ -7,9 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{NodeId, Rng};
 use quorate_sim::{Faults, Node as _, Promise, Run, Violation, World};
-use quorate_single_leader::{
-    Acknowledge, Change, Config, Error, Event, Freshness, Node, Promotion, RECORDS, Reply, Request, Status,
-};
+use quorate_single_leader::protocol::{Node, RECORDS, Reply, Request};
+use quorate_single_leader::{Acknowledge, Change, Config, Error, Event, Freshness, Promotion, Status};
 use quorate_storage::io::Work;
 use quorate_storage::{SimulatedStorage, Storage, Write};
 
@@ -400,7 +399,7 @@ impl Operator {
 /// The disk of the leader of another group, with the same node ID.
 fn staging(node: u64, store: u128) -> SimulatedStorage {
     use quorate_core::{BootId, Core, Time};
-    use quorate_single_leader::{Input, Output, Recovered, RequestId};
+    use quorate_single_leader::protocol::{Input, Output, Recovered, RequestId};
     let mut disk = disks::empty(store);
     let recovered = Recovered::read(&disk).expect("readable");
     let config = Config::new(node, [node]).founded_by(node);

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use redb::{CompactionError, Database, Error, ReadableDatabase, ReadableTableMetadata};
+use redb::{CompactionError, CompactionMode, Database, Error, ReadableDatabase, ReadableTableMetadata};
 
 use super::engine::caught;
 use super::file::Watched;
@@ -84,10 +84,9 @@ impl Compaction {
         if started.is_none() {
             self.peak = self.live;
             if self.live <= self.step_bytes || occasion == Occasion::Open {
-                match database.compact() {
+                match database.compact(CompactionMode::Balanced) {
                     Ok(_) => {}
                     Err(CompactionError::Storage(error)) => return Err(error.into()),
-                    // The caller of `Redb::new` may hold a transaction or a savepoint.
                     Err(error) => postponed(&error),
                 }
                 return Ok(());

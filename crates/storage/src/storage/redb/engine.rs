@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 
 use bytes::Bytes;
 use quorate_core::{Outcome, StoreId};
-use redb::{Database, Durability, Error, ReadableDatabase, WriteTransaction};
+use redb::{Database, Durability, Error, ReadableDatabase, ReadableTable, WriteTransaction};
 
 use super::compaction::{Compaction, Occasion};
 use super::file::Watched;
@@ -107,7 +107,7 @@ impl Engine {
     fn states(&self) -> Result<Vec<(StateName, Bytes)>, Error> {
         let table = self.database().begin_read()?.open_table(STATES)?;
         let mut states = BTreeMap::new();
-        for row in table.range::<u16>(..)? {
+        for row in table.range(..)? {
             let (name, value) = row?;
             states.insert(StateName(name.value()), Bytes::copy_from_slice(value.value()));
         }

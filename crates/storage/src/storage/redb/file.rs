@@ -66,7 +66,7 @@ impl Watched {
             .set_cache_size(cache_bytes)
             .set_check_integrity_on_open(true)
             .set_repair_callback(log)
-            .create_with_backend(VerifiedFile::new(file)?)?;
+            .create_with_backend(VerifiedFile::new(file))?;
         Ok((database, watched))
     }
 
@@ -75,7 +75,7 @@ impl Watched {
     ///
     /// Returns `None` if another process has created the database meanwhile.
     fn create(empty: File, path: &Path, cache_bytes: usize) -> Result<Option<(Database, Self)>, Error> {
-        let lock = FileBackend::new(empty.try_clone()?)?;
+        let lock = FileBackend::new(empty.try_clone()?);
         match lock.try_lock_range(Unbounded, Unbounded) {
             Ok(true) | Err(BackendError::Unsupported) => {}
             Ok(false) => return Err(Error::DatabaseAlreadyOpen),
@@ -88,7 +88,7 @@ impl Watched {
         }
         let name = Temporary(beside(&path, ".creating"));
         let file = private().read(true).create(true).truncate(true).open(&name.0)?;
-        let backend = VerifiedFile::new(file.try_clone()?)?;
+        let backend = VerifiedFile::new(file.try_clone()?);
         let database = Database::builder().set_cache_size(cache_bytes).create_with_backend(backend)?;
         copy_owner_and_mode(&empty, &file)?;
         file.sync_all()?;

@@ -8,7 +8,9 @@
 
 use std::fs::{self, File};
 
-use redb::{Database, Durability, Error, ReadableDatabase, ReadableTableMetadata, WriteTransaction};
+use redb::{
+    Database, Durability, Error, ReadableDatabase, ReadableTable, ReadableTableMetadata, WriteTransaction,
+};
 
 use super::file::{Watched, copy_owner_and_mode};
 use super::tables::{self, RECORDS};
@@ -32,7 +34,7 @@ impl Replacement {
         original.check_replaceable()?;
         let file = private().read(true).create_new(true).open(original.replacement_path())?;
         let name = Temporary(original.replacement_path());
-        let backend = VerifiedFile::new(file.try_clone()?)?;
+        let backend = VerifiedFile::new(file.try_clone()?);
         let database =
             Database::builder().set_cache_size(original.cache_bytes).create_with_backend(backend)?;
         Ok(Self { database, file, name, next: (0, Vec::new()), unsynced: 0 })

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use redb::{Error, ReadOnlyTable};
+use redb::{Error, ReadOnlyTable, ReadableTable};
 
 use super::journal::Journal;
 use crate::{KeyspaceId, Scanned};
@@ -26,7 +26,7 @@ pub(super) fn scan(
     };
     let mut changes = journal.into_iter().flat_map(|journal| journal.range(keyspace, from)).peekable();
     let mut page = Page { scanned: Scanned { records: Vec::new(), ended: true }, bytes: 0, bytes_max };
-    for row in table.range::<(u32, &[u8])>((start, end))? {
+    for row in table.range((start, end))? {
         let (place, record) = row?;
         let (_, key) = place.value();
         let mut is_replaced = false;

@@ -10,7 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{fmt, io};
 
 use redb::backends::FileBackend;
-use redb::{BackendError, DatabaseError, StorageBackend};
+use redb::{BackendError, StorageBackend};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::internal::LOG_TARGET;
@@ -29,8 +29,8 @@ pub(super) struct VerifiedFile {
 pub(super) struct CorruptPage(u64);
 
 impl VerifiedFile {
-    pub(super) fn new(file: File) -> Result<Self, DatabaseError> {
-        Ok(Self { file: FileBackend::new(file)?, checksums: Mutex::default() })
+    pub(super) fn new(file: File) -> Self {
+        Self { file: FileBackend::new(file), checksums: Mutex::default() }
     }
 
     /// Locks the checksums, with an entry for each page that starts before `end`.
@@ -48,7 +48,7 @@ impl VerifiedFile {
             page[bit / 8] ^= 1 << (bit % 8);
             if checksum(page) == expected {
                 tracing::error!(target: LOG_TARGET, offset, "corrected a corrupt bit in the redb file; check the disk");
-                return self.file.write(offset, page);
+                return Ok(self.file.write(offset, page)?);
             }
             page[bit / 8] ^= 1 << (bit % 8);
         }
@@ -59,7 +59,7 @@ impl VerifiedFile {
 // Only the header is accessed in parts of a page. redb verifies it, and reads it only while it opens the
 // file.
 impl StorageBackend for VerifiedFile {
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.file.read(offset, out)?;
         if offset % PAGE == 0 {
             let mut checksums = self.checksums(offset + out.len() as u64);
@@ -74,7 +74,7 @@ impl StorageBackend for VerifiedFile {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let end = offset + data.len() as u64;
         let mut checksums = self.checksums(end);
         let changed = &mut checksums[(offset / PAGE) as usize..end.div_ceil(PAGE) as usize];
@@ -88,20 +88,20 @@ impl StorageBackend for VerifiedFile {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.checksums(0).truncate((len / PAGE) as usize);
         self.file.set_len(len)
     }
 
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len()
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.file.sync_data()
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use crate::CodecError;
+use crate::codec::CodecError;
 
 /// An error names at most this many of the innermost fields and variants.
 const PATH_MAX: usize = 8;

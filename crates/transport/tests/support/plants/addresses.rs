@@ -4,9 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use quorate_transport::{
-    AddressError, ClusterId, Handler, Incoming, NodeId, NodeIdentity, Refusal, Transport,
-};
+use quorate_transport::error::{AddressError, Refusal};
+use quorate_transport::{ClusterId, Handler, Incoming, NodeId, NodeIdentity, Transport};
 use tokio::time::{Instant, sleep_until};
 
 use super::super::broken::{End, Hooks, locked};

@@ -7,7 +7,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_transport::{CallError, Reason, Status, StatusCode, Transport};
+use quorate_transport::error::Reason;
+use quorate_transport::{CallError, Status, StatusCode, Transport};
 
 use super::super::broken::locked;
 use super::{ASKS_ECHO, ASKS_PANIC, Plant, asks, fresh, plant};

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use quorate_transport::error::RegisterError;
 use quorate_transport::{
-    CallError, Handler, Incoming, NodeIdentity, ProtocolId, RegisterError, Registration, Status, StatusCode,
-    Transport,
+    CallError, Handler, Incoming, NodeIdentity, ProtocolId, Registration, Status, StatusCode, Transport,
 };
 
 use super::super::broken::{CALLS_MAX, Sound, locked};
@@ -86,7 +86,7 @@ hooks! {
         if asks(call.channel) == ASKS_PANIC {
             let (here, network) = (end.inner.local().node, end.across.network.clone());
             network.cut(here, from.node);
-            network.mend(here, from.node);
+            network.heal(here, from.node);
         }
         handler.on_call(from, call).await
     }

@@ -39,7 +39,7 @@ macro_rules! hooks {
                 $end: &$crate::support::broken::End,
                 $protocol: quorate_transport::ProtocolId,
                 $handler: std::sync::Arc<dyn quorate_transport::Handler>,
-            ) -> Result<quorate_transport::Registration, quorate_transport::RegisterError> $body
+            ) -> Result<quorate_transport::Registration, quorate_transport::error::RegisterError> $body
         ] $($rest)* }
     };
     (@ $broken:ident [$($done:tt)*] receive($me:ident, $end:pat_param, $handler:pat_param, $from:pat_param, $message:pat_param) $body:block $($rest:tt)*) => {

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use quorate_core::{BootId, NodeId};
-use quorate_transport::{
-    CallError, NodeIdentity, PeerEvent, PeerEventSender, PeerEvents, Reason, SendError, Transport,
-};
+use quorate_transport::backend::PeerEventSender;
+use quorate_transport::error::Reason;
+use quorate_transport::{CallError, NodeIdentity, PeerEvent, PeerEvents, SendError, Transport};
 
 use super::super::broken::{End, locked, translated};
 use super::{Plant, fresh, plant};

@@ -5,8 +5,9 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId};
+use quorate_transport::error::Reason;
 use quorate_transport::{
-    Body, CallError, Handler, Lane, NodeIdentity, ProtocolId, Reason, SendError, Status, Transport,
+    Body, CallError, Handler, Lane, NodeIdentity, ProtocolId, SendError, Status, Transport,
 };
 
 use super::{Plant, fresh, plant};

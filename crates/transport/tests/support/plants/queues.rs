@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use quorate_core::{BootId, NodeId};
-use quorate_transport::{CallError, Lane, Message, Reason, SendError, Transport};
+use quorate_transport::error::Reason;
+use quorate_transport::{CallError, Lane, Message, SendError, Transport};
 use tokio::sync::Notify;
 
 use super::super::broken::{End, locked};

@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::layout::Redb;
 use super::*;
@@ -34,15 +34,15 @@ impl crate::store::disk::blocks::Medium for Device {
 }
 
 impl StorageBackend for Device {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.lock().unwrap().current.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        io::Read::read_exact(&mut &self.0.lock().unwrap().current[offset as usize..], out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(io::Read::read_exact(&mut &self.0.lock().unwrap().current[offset as usize..], out)?)
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         let Contents { current, survivor, rng, .. } = &mut *self.0.lock().unwrap();
         for bytes in [current, survivor].into_iter().take(1 + rng.index(2)) {
             bytes.truncate(length as usize);
@@ -51,7 +51,7 @@ impl StorageBackend for Device {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let Contents { current, survivor, syncs_left, is_dirty, .. } = &mut *self.0.lock().unwrap();
         *syncs_left = syncs_left.checked_sub(1).ok_or_else(|| io::Error::other("no power"))?;
         survivor.clone_from(current);
@@ -59,7 +59,7 @@ impl StorageBackend for Device {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let Contents { current, survivor, rng, is_dirty, .. } = &mut *self.0.lock().unwrap();
         *is_dirty = true;
         current[offset as usize..][..data.len()].copy_from_slice(data);

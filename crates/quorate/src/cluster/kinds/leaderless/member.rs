@@ -9,7 +9,8 @@ use quorate_core::NodeId;
 use quorate_driver::handle::{Stop, Unhealthy, UnsafeToStop};
 use quorate_raft::client::operator::report::ReplicaReport;
 use quorate_replication::quorum::procedure::ProcedureError;
-use quorate_replication::quorum::{Member, Store, View};
+use quorate_replication::quorum::view::Member;
+use quorate_replication::quorum::{Store, View};
 use quorate_transport::Transport;
 use tokio::time::timeout;
 

@@ -35,5 +35,5 @@ pub(super) async fn find_other(transport: &dyn Transport, seed: &Seed) -> Option
 }
 
 /// The request and the response are empty. A node without a store refuses the protocol.
-const HAS_STORE: Rpc<(), ()> = Rpc::new(ProtocolId::new(0x0063)).on_lane(Lane::Control);
+const HAS_STORE: Rpc<(), ()> = Rpc::frozen(ProtocolId::new(0x0063)).on_lane(Lane::Control);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);

@@ -2,7 +2,8 @@
 
 use quorate_core::NodeId;
 use quorate_raft::client::operator::report::{Fault, MemberReport, ReplicaReport, Work};
-use quorate_replication::quorum::{Member, Store, View};
+use quorate_replication::quorum::view::Member;
+use quorate_replication::quorum::{Store, View};
 
 use crate::cluster::Handle;
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use redb::StorageBackend;
+use redb::{BackendError, Database, StorageBackend};
 
 use super::*;
 use crate::conformance::{self, Subject};
@@ -49,11 +49,11 @@ impl Disk {
 }
 
 impl StorageBackend for Disk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.lock().current.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let contents = self.lock();
         let end = offset as usize + out.len();
         let found = contents.current.get(offset as usize..end);
@@ -61,20 +61,20 @@ impl StorageBackend for Disk {
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.count()?;
         self.lock().current.resize(len as usize, 0);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.count()?;
         let mut contents = self.lock();
         contents.durable = contents.current.clone();
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.count()?;
         let mut contents = self.lock();
         let end = offset as usize + data.len();
@@ -93,10 +93,10 @@ impl Subject for Disk {
             reason: error.to_string(),
             outcome: Outcome::NotDone,
         };
-        let database = Database::builder().create_with_backend(self.clone()).map_err(failed)?;
+        let mut database = Database::builder().create_with_backend(self.clone()).map_err(failed)?;
         let checkpoint_bytes = self.lock().checkpoint_bytes;
         if checkpoint_bytes.is_none() {
-            return Redb::new(database);
+            database.check_integrity().map_err(failed)?;
         }
         Ok(Redb(Mutex::new(Engine::new(database, None, checkpoint_bytes)?)))
     }

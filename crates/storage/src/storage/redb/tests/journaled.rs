@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use redb::{ReadableDatabase, ReadableTable};
+use redb::{Database, ReadableDatabase, ReadableTable};
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The checks that revision 2 adds: the optional methods, restarts, and messages that stay for long.
+//! Checks of settings, delays, inspection, restarts, and messages that stay for long.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -7,9 +7,10 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
 use super::{Check, Fixture, LEASE, SECOND, assert_idle, await_stats, check, take};
-use crate::Retention::{Limits, UntilAcked};
 use crate::error::{Error, Result};
-use crate::{Group, GroupConfig, Message, Order, Queue, Topic, TopicConfig};
+use crate::settings::Retention::{Limits, UntilAcked};
+use crate::settings::{GroupConfig, Order, TopicConfig};
+use crate::{Group, Message, Queue, Topic};
 
 pub(super) fn checks() -> Vec<Check> {
     vec![
@@ -48,7 +49,9 @@ async fn attach_keeps_a_topics_settings(fixture: Fixture) -> Result<()> {
     topic.group_with("old", delivery.clone()).await?;
     assert_eq!(topic.attach_group("old").await?.config().await?, delivery);
     assert_eq!(topic.attach_group("new").await?.config().await?, GroupConfig::default());
-    let result = Queue::<u32>::attach(Arc::clone(&fixture.broker), fixture.name).await;
+    let broker = Arc::clone(&fixture.broker);
+    let result =
+        Queue::<u32>::open_with(broker, fixture.name, TopicConfig::default(), GroupConfig::default()).await;
     assert!(matches!(result, Err(Error::Conflict { field: "retention", .. })), "{result:?}");
     assert_eq!(topic.config().await?, fixture.config);
     Ok(())
@@ -56,7 +59,7 @@ async fn attach_keeps_a_topics_settings(fixture: Fixture) -> Result<()> {
 
 async fn refused_open_changes_nothing(fixture: Fixture) -> Result<()> {
     let queue = fixture.queue::<u32>(ordered()).await?;
-    let result = Queue::<u32>::open(Arc::clone(&fixture.broker), fixture.name).await;
+    let result = Queue::<u32>::attach(Arc::clone(&fixture.broker), fixture.name).await;
     assert!(matches!(result, Err(Error::Conflict { field: "order", .. })), "{result:?}");
     assert_eq!((queue.topic().config().await?, queue.group().config().await?), (fixture.config, ordered()));
     Ok(())
@@ -159,7 +162,7 @@ async fn purge_affects_only_its_group(fixture: Fixture) -> Result<()> {
     let topic = fixture.topic().await?;
     let purged =
         topic.group_with("purged", GroupConfig { filter: "a".into(), ..GroupConfig::default() }).await?;
-    let other = topic.group("other").await?;
+    let other = topic.attach_group("other").await?;
     let mut sent = Vec::new();
     for (body, subject) in [(1, "a"), (2, "b"), (3, "a")] {
         sent.push(topic.publish(Message::new(body).with_subject(subject)).await?.sequence);
