@@ -40,6 +40,7 @@ pub(super) fn find(
     let ignored = std::mem::take(&mut dropped.fields);
     let mut comparison = Comparison {
         stored,
+        kept,
         before,
         after,
         ignored,
@@ -62,6 +63,7 @@ pub(super) fn find(
 
 struct Comparison<'a> {
     stored: &'a [u8],
+    kept: &'a [u8],
     before: FieldCounts<'a>,
     after: FieldCounts<'a>,
     /// The names that the decoder has seen ignored.
@@ -165,6 +167,7 @@ impl<'a> Comparison<'a> {
                 .filter(|(site, gained)| {
                     gained.with_data + with_data >= before.count_with_data(**site) + tally.with_data
                 })
+                .filter(|(gained, _)| !dropped.is_upgrade || self.may_hold_values_of(**gained, site))
                 .any(|(site, _)| {
                     is_ambiguous || samples.iter().any(|it| self.fits(it, site.1) != Some(false))
                 })
@@ -184,6 +187,16 @@ impl<'a> Comparison<'a> {
                 unset.take(SUSPECTS_MAX).any(|name| self.fits(sample, name) == Some(true));
         }
         !is_lost
+    }
+
+    /// Whether `gained` has as many new non-empty values as `lost` has given up. An exact schema counts empty
+    /// values as data, but a new field that stays empty is no alias of one that was not.
+    fn may_hold_values_of(&self, gained: Site<'a>, lost: Site<'a>) -> bool {
+        let non_empty = |bytes: &'a [u8]| {
+            let counts = FieldCounts::of(bytes, &BTreeSet::new(), Emptiness::IsNoData).ok()?;
+            Some(counts.count_with_data(gained) + counts.count_with_data(lost))
+        };
+        non_empty(self.kept) >= non_empty(self.stored)
     }
 
     /// A copy of the stored value in which no usual type accepts this field. It wraps the field's value
