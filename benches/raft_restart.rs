@@ -22,7 +22,8 @@ async fn start(id: u64, root: &Path, others: &[Host]) -> Result<Host, Box<dyn Er
         other.set_peer(id.into(), endpoint.local_addr());
     }
     let log = Log::open(root.join(id.to_string()))?;
-    Ok((Node::start(Config::new(id).bootstrap([1, 2, 3]), log, Sink, endpoint.clone()).await?, endpoint))
+    let config = Config::new(id).members([(1, ""), (2, ""), (3, "")]);
+    Ok((Node::start(config, log, Sink, endpoint.clone()).await?, endpoint))
 }
 
 async fn longest_write(node: Node<Sink>, running: watch::Receiver<bool>) -> Result<Duration, ProposeError> {

@@ -37,7 +37,7 @@ async fn idle(name: &str, count: u64) -> Result<(), Box<dyn Error>> {
         let first = nodes.len();
         for group in wave {
             for (id, groups, log) in &hosts {
-                let mut config = Config::new(*id).bootstrap([1, 2, 3]);
+                let mut config = Config::new(*id).members([(1, ""), (2, ""), (3, "")]);
                 (config.group, config.sleep_after) = (*group, Some(SLEEP_AFTER));
                 let links = Arc::new(groups.links(*group));
                 nodes.push(Node::start_with(config, log.group(*group), Sink, links, Draws::random()?).await?);

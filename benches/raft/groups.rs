@@ -53,7 +53,7 @@ async fn turn(count: u64, is_random: bool) -> Result<Turn, Box<dyn Error>> {
     let mut nodes = Vec::new();
     for group in 0..count {
         for (id, groups, log) in &hosts {
-            let mut config = Config::new(*id).bootstrap([1, 2, 3]);
+            let mut config = Config::new(*id).members([(1, ""), (2, ""), (3, "")]);
             (config.group, config.sleep_after) = (group, Some(Duration::from_secs(2)));
             config.piggyback_commits = setting("PIGGYBACK", false);
             let links = Arc::new(groups.links(group));

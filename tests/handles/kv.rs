@@ -7,19 +7,18 @@ use quorate_kv::handle::{LeaseEvent, Stop};
 use quorate_kv::lock::job::Job;
 use quorate_kv::raft::members::Change;
 use quorate_kv::raft::storage::Memory;
-use quorate_kv::{Config, Error, Handle, Kv, Member};
+use quorate_kv::{Error, Handle, Kv, Member};
 use quorate_transport::MemoryNetwork;
 use tokio::time::sleep;
 
 use super::contract::{check, check_closed_transport, check_stop};
+use super::raft::config_alone;
 use super::recorder::{check_gauges_cleared, with_metrics};
 
 const TTL: Duration = Duration::from_secs(3);
 
 async fn start(network: &MemoryNetwork) -> Member {
-    Member::start(Config::new(1).bootstrap([1]), Memory::new(1), Arc::new(network.join(1.into())))
-        .await
-        .unwrap()
+    Member::start(config_alone(1), Memory::new(1), Arc::new(network.join(1.into()))).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]

@@ -31,8 +31,9 @@ async fn start<S: StateMachine>(network: &MemoryNetwork, mut config: Config, mac
     Node::start(config, storage, machine, transport).await.unwrap()
 }
 
-async fn alone<S: StateMachine>(config: Config, machine: S) -> Node<S> {
-    start(&MemoryNetwork::new(1.into()), config.bootstrap([1]), machine).await
+async fn alone<S: StateMachine>(mut config: Config, machine: S) -> Node<S> {
+    config.bootstrap_wait = Duration::ZERO;
+    start(&MemoryNetwork::new(1.into()), config.members([(1, "")]), machine).await
 }
 
 /// Commits a configuration, which causes an event.
@@ -70,7 +71,7 @@ async fn server() {
     check(&Server::admin_only(&node).unwrap(), async || move_node(&node).await).await;
 
     let network = MemoryNetwork::new(1.into());
-    let node = start(&network, Config::new(1).bootstrap([1]), LockTable::default()).await;
+    let node = start(&network, config_alone(1), LockTable::default()).await;
     check_closed_transport(&Server::admin_only(&node).unwrap(), async || network.crash(1.into())).await;
 }
 
@@ -108,16 +109,16 @@ async fn a_coordinator_in_format_1_is_unhealthy() {
 #[tokio::test(start_paused = true)]
 async fn a_closed_transport_needs_a_restart() {
     let network = MemoryNetwork::new(1.into());
-    let node = start(&network, Config::new(1).bootstrap([1]), LockTable::default()).await;
+    let node = start(&network, config_alone(1), LockTable::default()).await;
     check_closed_transport(&node, async || network.crash(1.into())).await;
-    let node = start(&network, Config::new(2).bootstrap([2]), LockTable::default()).await;
+    let node = start(&network, config_alone(2), LockTable::default()).await;
     check_closed_transport(&Coordinator::new(node), async || network.crash(2.into())).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_on_a_closed_transport_runs_until_its_shutdown() {
     let network = MemoryNetwork::new(1.into());
-    let node = start(&network, Config::new(1).bootstrap([1]), LockTable::default()).await;
+    let node = start(&network, config_alone(1), LockTable::default()).await;
     let coordinator = Coordinator::new(node.clone());
     drop(coordinator.lock("a", TTL).await.unwrap());
     network.crash(1.into());
@@ -131,7 +132,7 @@ async fn a_node_on_a_closed_transport_runs_until_its_shutdown() {
 #[tokio::test(start_paused = true)]
 async fn a_transport_that_closes_during_a_shutdown_is_not_the_reason() {
     let network = MemoryNetwork::new(1.into());
-    let node = start(&network, Config::new(1).bootstrap([1]), LockTable::default()).await;
+    let node = start(&network, config_alone(1), LockTable::default()).await;
     assert!(Handle::shutdown(&node).now_or_never().is_none());
     network.crash(1.into());
     assert!(matches!(Handle::stopped(&node).await, Stop::Shutdown));
@@ -146,7 +147,7 @@ async fn a_transport_that_closes_during_a_shutdown_is_not_the_reason() {
 async fn a_closed_transport_ends_the_waits_for_a_lock() {
     let (network, mut nodes) = (MemoryNetwork::new(1.into()), Vec::new());
     for id in 1..=3 {
-        let config = Config::new(id).bootstrap([1, 2, 3]);
+        let config = Config::new(id).members([(1, ""), (2, ""), (3, "")]);
         nodes.push(Coordinator::new(start(&network, config, LockTable::default()).await));
     }
     let _held = nodes[0].lock("a", TTL).await.unwrap();
@@ -239,11 +240,14 @@ fn a_loaded_config_equals_the_built_one() {
     let list = [(1, "a:1"), (2, "b:1")];
     let mut with_addresses = Config::new(1);
     with_addresses.addresses.insert(1.into(), "a:1".into());
+    let mut with_voters = Config::new(1);
+    with_voters.bootstrap = Some([1u64, 2].into_iter().collect());
     for (fields, built) in [
         (json!({ "node": 1 }), Config::new(1)),
         (json!({ "node": 1, "members": members(&list) }), Config::new(1).members(list)),
         (json!({ "node": 3, "members": members(&list) }), Config::new(3).members(list)),
-        (json!({ "node": 1, "bootstrap": [1, 2] }), Config::new(1).bootstrap([1, 2])),
+        (json!({ "node": 1, "bootstrap": [1, 2] }), with_voters.clone()),
+        (json!({ "node": 1, "bootstrap": [1, 2], "bootstrap_requires_all": false }), with_voters),
         (json!({ "node": 1, "addresses": members(&list[..1]) }), with_addresses),
     ] {
         for fields in [fields, json!(built)] {
@@ -254,6 +258,13 @@ fn a_loaded_config_equals_the_built_one() {
 }
 
 #[test]
+fn a_saved_list_requires_all_members_after_a_rollback() {
+    let loaded = json!({ "node": 1, "bootstrap": [1, 2, 3], "bootstrap_requires_all": false });
+    let config: Config = serde_json::from_value(loaded).unwrap();
+    assert_eq!(json!(config)["bootstrap_requires_all"], true);
+}
+
+#[test]
 fn an_ambiguous_config_is_rejected() {
     let load = serde_json::from_value::<Config>;
     assert_eq!(load(json!({})).unwrap_err().to_string(), "missing field `node`");
@@ -261,7 +272,14 @@ fn an_ambiguous_config_is_rejected() {
     let repeated = load(json!({ "node": 1, "members": members(&[(1, "a:1"), (1, "b:1")]) })).unwrap();
     assert_eq!(Checkable::check(&repeated).unwrap_err().field(), "addresses");
 
-    let mut opaque = Config::new(1).bootstrap([1]);
+    let mut opaque = config_alone(1);
     opaque.bootstrap.as_mut().unwrap().voters.insert(1.into(), "value".into());
     assert!(serde_json::to_value(opaque).is_err());
+}
+
+/// The config of a cluster's only member, which forms it at once.
+pub(super) fn config_alone(id: u64) -> Config {
+    let mut config = Config::new(id).members([(id, "")]);
+    config.bootstrap_wait = Duration::ZERO;
+    config
 }

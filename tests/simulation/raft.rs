@@ -14,7 +14,6 @@ mod medium;
 mod operator;
 mod options;
 mod programs;
-mod release;
 mod scenario;
 mod seen;
 mod sessions;

@@ -38,9 +38,8 @@ impl Hosts {
         let disk = &mut self.disks[id as usize - 1];
         *disk = disk.crash();
         let transport = Arc::new(self.network.join(id.into()));
-        Node::start(Config::new(id).bootstrap([1, 2, 3]), disk.clone(), History::default(), transport)
-            .await
-            .unwrap()
+        let config = Config::new(id).members([(1, ""), (2, ""), (3, "")]);
+        Node::start(config, disk.clone(), History::default(), transport).await.unwrap()
     }
 
     /// Restarts a node with another program, and lets it catch up.

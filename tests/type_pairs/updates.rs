@@ -31,7 +31,7 @@ async fn read<const IS_NEW: bool>(kv: &Kv) -> Result<Facts, Error> {
 async fn check(case: &Case) -> End {
     let network = MemoryNetwork::new(1.into());
     let start = async |id: u64| {
-        let config = Config::new(id).bootstrap([1, 2]);
+        let config = Config::new(id).members([(1, ""), (2, "")]);
         Member::start(config, Memory::new(u128::from(id)), Arc::new(network.join(id.into()))).await.unwrap()
     };
     let old = start(1).await;

@@ -123,7 +123,7 @@ impl Engines {
     fn start() -> Self {
         let nodes = [0, 1, 2].map(|id: u64| {
             let recovered = Memory::new(u128::from(id) + 1).recover().expect("memory does not fail");
-            let mut config = Config::new(id).bootstrap([0, 1, 2]);
+            let mut config = Config::new(id).members([(0, ""), (1, ""), (2, "")]);
             (config.snapshot_after_entries, config.snapshot_keep_entries) =
                 (Some(COMPACT_AFTER), ENTRIES_KEPT);
             Engine::new(config, recovered, BootId::new(id), id, Time::ZERO).expect("a valid config")

@@ -160,7 +160,7 @@ fn snapshot_entries() -> Option<u64> {
 }
 
 fn config(id: u64) -> Config {
-    let mut config = Config::new(id).bootstrap([1, 2, 3]);
+    let mut config = Config::new(id).members([(1, ""), (2, ""), (3, "")]);
     // What the default comes to, so that it can be printed.
     config.snapshot_after_entries = snapshot_entries().or(Some(32_768));
     config

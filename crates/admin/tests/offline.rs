@@ -71,8 +71,7 @@ impl Data {
         let log = Log::open_healing(self.path(name).join("log")).unwrap();
         let store = Store::open(self.path(name).join("store.redb"), 1 << 20).unwrap();
         let transport = Arc::new(MemoryNetwork::new(cluster).join(1.into()));
-        Member::start_with(Config::new(1).bootstrap([1]), log, transport, store, ServerConfig::default())
-            .await
+        Member::start_with(config_alone(1), log, transport, store, ServerConfig::default()).await
     }
 
     async fn write_kv(&self, name: &str) {
@@ -99,3 +98,10 @@ const NEWER: (i32, &str) = (5, "newer_format");
 const WRONG_PATH: (i32, &str) = (6, "wrong_path");
 const IN_USE: (i32, &str) = (8, "in_use");
 const UNCHECKED: (i32, &str) = (9, "database_not_checked");
+
+/// The config of a cluster's only member, which forms it at once.
+fn config_alone(id: u64) -> Config {
+    let mut config = Config::new(id).members([(id, "")]);
+    config.bootstrap_wait = std::time::Duration::ZERO;
+    config
+}

@@ -52,7 +52,6 @@ pub use self::vocabulary::{Misfit, Shape, ShapeKind, Vocabulary};
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[doc(alias("schema evolution", "unknown fields", "deny_unknown_fields"))]
 pub struct Schema {
-    is_strict: bool,
     is_exact: bool,
     removed: &'static [&'static str],
 }
@@ -63,16 +62,7 @@ impl Schema {
     ///
     /// The field's value does not matter: `false`, zero and `None` are data too.
     pub const fn exact() -> Self {
-        Self { is_strict: true, is_exact: true, removed: &[] }
-    }
-
-    /// Like [`exact`](Self::exact), but silently drops a field that is zero, `false`, `None` or empty.
-    ///
-    /// Superseded by [`exact`](Self::exact). A program that writes such a value back resets the field to its
-    /// default, which may be `true`.
-    #[deprecated(since = "TBD", note = "use `Schema::exact`")]
-    pub const fn strict() -> Self {
-        Self { is_strict: true, is_exact: false, removed: &[] }
+        Self { is_exact: true, removed: &[] }
     }
 
     /// For a reader that needs only some fields and never writes the value back: drops a field that the type
@@ -81,7 +71,7 @@ impl Schema {
     /// It reports the field, unless that is declared as [`removed`](Self::removed) or is zero, `false`,
     /// `None` or empty.
     pub const fn lenient() -> Self {
-        Self { is_strict: false, is_exact: false, removed: &[] }
+        Self { is_exact: false, removed: &[] }
     }
 
     /// Declares the fields whose data may be lost, by their stored names.
@@ -95,11 +85,6 @@ impl Schema {
     #[must_use]
     pub const fn removed(self, fields: &'static [&'static str]) -> Self {
         Self { removed: fields, ..self }
-    }
-
-    /// Whether an undeclared removal is an error. It is for an [`exact`](Self::exact) schema too.
-    pub const fn is_strict(&self) -> bool {
-        self.is_strict
     }
 
     /// Whether this schema was made by [`exact`](Self::exact).

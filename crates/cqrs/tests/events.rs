@@ -179,14 +179,14 @@ proptest! {
 }
 
 #[tokio::test]
-async fn a_strict_event_is_not_read_without_a_stored_field() {
+async fn an_exact_event_is_not_read_without_a_stored_field() {
     #[derive(Debug, Serialize, Deserialize)]
-    struct Renamed<const IS_STRICT: bool> {
+    struct Renamed<const IS_EXACT: bool> {
         amount: Option<i64>,
     }
-    impl<const IS_STRICT: bool> Event for Renamed<IS_STRICT> {
+    impl<const IS_EXACT: bool> Event for Renamed<IS_EXACT> {
         const VERSION: u32 = 4;
-        const SCHEMA: Schema = if IS_STRICT { Schema::strict() } else { Schema::lenient() };
+        const SCHEMA: Schema = if IS_EXACT { Schema::exact() } else { Schema::lenient() };
     }
     let commit = EventStore::memory().append(&stream("a"), 0, &[Moved { cents: 7 }]).await.unwrap();
     assert!(commit.events::<Renamed<true>>().unwrap_err().to_string().contains("`cents`"));

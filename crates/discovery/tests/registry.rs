@@ -240,8 +240,9 @@ async fn a_leader_that_has_not_noticed_its_isolation_expires_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_paused_leader_does_not_count_the_pause() {
     let network = MemoryNetwork::new(1.into());
-    let server =
-        Server::start(Config::new(1).bootstrap([1]), Memory::new(1), Arc::new(network.join(1.into())));
+    let mut config = Config::new(1).members([(1, "")]);
+    config.bootstrap_wait = Duration::ZERO;
+    let server = Server::start(config, Memory::new(1), Arc::new(network.join(1.into())));
     let server = server.await.unwrap();
     let mut watch = Discovery::new(server.client()).watch("s").unwrap();
     server.client().put(&Lease::new("s", instance("a"), TTL).unwrap()).await.unwrap();

@@ -119,9 +119,9 @@ fn allowed_changes_pass() {
 }
 
 #[test]
-fn a_strict_program_needs_declared_removals_and_versioned_additions() {
+fn an_exact_program_needs_declared_removals_and_versioned_additions() {
     program!(Old { entries: Map }, |it| &mut it.entries, {
-        const SCHEMA: Schema = Schema::strict();
+        const SCHEMA: Schema = Schema::exact();
     });
     program!(Added { entries: Map, mode: Mode }, |it| &mut it.entries);
     program!(Versioned { entries: Map, mode: Mode }, |it| &mut it.entries, {

@@ -170,9 +170,9 @@ async fn a_typed_value_survives_a_new_field_and_is_not_misread() {
         kv.put_typed("a", &Old { port: 80 }).await.unwrap();
         assert_eq!(kv.get_typed("a").await, Ok(Some(New { host: None, port: 80 })));
         kv.put_typed("b", &New { host: Some("db".into()), port: 80 }).await.unwrap();
-        let strict = quorate_kv::raft::state_machine::Schema::strict();
-        assert!(matches!(kv.get_checked::<Old>("b", strict).await, Err(Error::Codec(text)) if text.contains("`host`")));
-        assert!(kv.get_checked::<Old>("b", strict.removed(&["host"])).await.is_ok() && kv.get_typed::<Old>("b").await.is_ok());
+        let exact = quorate_kv::raft::state_machine::Schema::exact();
+        assert!(matches!(kv.get_checked::<Old>("b", exact).await, Err(Error::Codec(text)) if text.contains("`host`")));
+        assert!(kv.get_checked::<Old>("b", exact.removed(&["host"])).await.is_ok() && kv.get_typed::<Old>("b").await.is_ok());
         kv.put("raw", [1, 0]).await.unwrap();
         for key in ["a", "raw"] {
             assert!(matches!(kv.get_typed::<u16>(key).await, Err(Error::Codec(text)) if text.contains(key)));
@@ -275,7 +275,7 @@ async fn an_update_drops_a_declared_field_and_refuses_to_lose_another() {
         assert!(error.outcome() == Outcome::NotDone && error.to_string().contains("`password`"), "{error}");
         assert_eq!(kv.get("user").await.unwrap().unwrap().mod_revision, revision);
 
-        for schema in [Schema::exact(), Schema::strict(), Schema::lenient()] {
+        for schema in [Schema::exact(), Schema::lenient()] {
             kv.put_typed("user", &old).await.unwrap();
             kv.update("user", schema.removed(&["Without.password"]), |_: &mut Option<Without>| {})
                 .await

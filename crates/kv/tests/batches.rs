@@ -6,12 +6,12 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use quorate_kv::error::{ClientError, Outcome};
 use quorate_kv::raft::storage::Memory;
-use quorate_kv::{Config, Error, Handle, Keys, Kv, Member};
+use quorate_kv::{Error, Handle, Keys, Kv, Member};
 use quorate_transport::MemoryNetwork;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{KvCluster, SECOND};
+use crate::cluster::{KvCluster, SECOND, config_alone};
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_puts_share_entries_and_each_has_its_own_revision_and_result() {
@@ -50,7 +50,7 @@ async fn concurrent_gets_of_the_largest_values_succeed() {
 #[tokio::test(start_paused = true)]
 async fn batching_is_refused_if_a_batch_could_exceed_the_limit_of_a_command() {
     for (limit, is_refused) in [(16 << 10, true), (17 << 10, false)] {
-        let mut config = Config::new(1).bootstrap([1]);
+        let mut config = config_alone(1);
         config.command_bytes_max = limit;
         let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
         let member = Member::start(config, Memory::new(1), transport).await.unwrap();
@@ -148,7 +148,7 @@ async fn a_batch_goes_on_without_the_caller_that_has_sent_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_caller_outside_the_workers_goes_on_after_its_budget_is_spent() {
     let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
-    let member = Member::start(Config::new(1).bootstrap([1]), Memory::new(1), transport).await.unwrap();
+    let member = Member::start(config_alone(1), Memory::new(1), transport).await.unwrap();
     let kv = member.with_batching().await.unwrap();
     let spend = async {
         loop {

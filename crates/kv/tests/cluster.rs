@@ -146,3 +146,10 @@ impl KvCluster {
         );
     }
 }
+
+/// The config of a cluster's only member, which forms it at once.
+pub(crate) fn config_alone(id: u64) -> Config {
+    let mut config = Config::new(id).members([(id, "")]);
+    config.bootstrap_wait = Duration::ZERO;
+    config
+}

@@ -6,9 +6,11 @@ use std::time::Duration;
 use quorate_kv::error::ClientError;
 use quorate_kv::raft::client::{Client, ClientConfig, Servers};
 use quorate_kv::raft::storage::Memory;
-use quorate_kv::{Config, Error, Handle, Kv, Limits, Member, ServerConfig, Store};
+use quorate_kv::{Error, Handle, Kv, Limits, Member, ServerConfig, Store};
 use quorate_net::tls::{Access, Secret, Tls};
 use quorate_net::{ClusterId, Endpoint};
+
+use crate::cluster::config_alone;
 
 fn is_allowed<T>(result: Result<T, impl Into<Error>>) -> bool {
     match result.map_err(Into::into) {
@@ -26,7 +28,7 @@ async fn each_level_allows_its_calls_and_no_more() {
         levels.into_iter().fold(secret(Access::Member), |all, it| all.with_clients(it, text(it)).unwrap());
     let (name, tls) = (ClusterId::from_name("orders").unwrap(), Tls::with_secret(&all).unwrap());
     let endpoint = Arc::new(Endpoint::builder(name, 1.into()).bind_tls("127.0.0.1:0", &tls).await.unwrap());
-    let (config, server) = (Config::new(1).bootstrap([1]), ServerConfig::default().with_admin());
+    let (config, server) = (config_alone(1), ServerConfig::default().with_admin());
     let member = Member::start_with(config, Memory::new(1), endpoint.clone(), Store::in_memory(), server)
         .await
         .unwrap();
@@ -51,7 +53,7 @@ async fn a_lock_with_a_revoked_secret_is_refused() {
     let start = async |secret: Secret, address: &str, log: Memory| {
         let tls = Tls::with_secret(&secret).unwrap();
         let endpoint = Arc::new(Endpoint::builder(name, 1.into()).bind_tls(address, &tls).await.unwrap());
-        (Member::start(Config::new(1).bootstrap([1]), log, endpoint.clone()).await.unwrap(), endpoint)
+        (Member::start(config_alone(1), log, endpoint.clone()).await.unwrap(), endpoint)
     };
     // Outgoing connections of other tests come from 127.0.0.1, so they cannot take the port.
     let any = if cfg!(target_os = "linux") { "127.0.0.78:0" } else { "127.0.0.1:0" };

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use quorate_kv::raft::error::StartError;
 use quorate_kv::raft::recovery::Backup;
-use quorate_kv::{Config, Handle, Keys, Log, Member, ServerConfig, Store};
+use quorate_kv::{Handle, Keys, Log, Member, ServerConfig, Store};
 use quorate_transport::MemoryNetwork;
 
-use crate::cluster::SECOND;
+use crate::cluster::{SECOND, config_alone};
 
 /// The only member.
 pub(crate) async fn start(directory: &Path, is_on_disk: bool) -> Result<Member, StartError> {
@@ -18,7 +18,7 @@ pub(crate) async fn start(directory: &Path, is_on_disk: bool) -> Result<Member, 
         Store::in_memory()
     };
     let (log, transport) = (Log::open(directory.join("log"))?, MemoryNetwork::new(1.into()).join(1.into()));
-    let mut config = Config::new(1).bootstrap([1]);
+    let mut config = config_alone(1);
     config.snapshot_keep_entries = 0;
     Member::start_with(config, log, Arc::new(transport), store, ServerConfig::default()).await
 }

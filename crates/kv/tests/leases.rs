@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::api::on_both;
-use crate::cluster::{KvCluster, SECOND};
+use crate::cluster::{KvCluster, SECOND, config_alone};
 
 #[tokio::test(start_paused = true)]
 async fn an_expiry_deletes_the_keys_in_one_revision_and_on_time() {
@@ -138,7 +138,7 @@ async fn a_lease_that_has_survived_an_outage_resumes() {
 #[tokio::test(start_paused = true)]
 async fn a_distant_expiry_costs_few_entries_and_is_on_time() {
     let transport = std::sync::Arc::new(quorate_transport::MemoryNetwork::new(1.into()).join(1.into()));
-    let mut config = quorate_kv::Config::new(1).bootstrap([1]);
+    let mut config = config_alone(1);
     // Fewer timers make a long test quick.
     (config.heartbeat_interval, config.disk_stall_max) = (10 * SECOND, 60 * SECOND);
     (config.election_timeout_min, config.election_timeout_max) = (30 * SECOND, 60 * SECOND);

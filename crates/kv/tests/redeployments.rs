@@ -13,7 +13,7 @@ use quorate_transport::MemoryNetwork;
 use quorate_wal::SimulatedDisk;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::{KvCluster, SECOND};
+use crate::cluster::{KvCluster, SECOND, config_alone};
 
 #[track_caller]
 fn assert_final(error: &Error) {
@@ -68,7 +68,7 @@ async fn another_cluster_at_one_of_three_addresses_leaves_an_outage_transient() 
     kv.put("key", "value").await.unwrap();
     (1..=3).for_each(|id| cluster.crash(id));
     let transport = Arc::new(cluster.network.join(1.into()));
-    let other = Member::start(Config::new(1).bootstrap([1]), Memory::new(77), transport).await.unwrap();
+    let other = Member::start(config_alone(1), Memory::new(77), transport).await.unwrap();
     let error = kv.get("key").await.unwrap_err();
     assert!(matches!(error, Error::Client(ClientError::Unavailable(_))), "{error}");
 
@@ -108,7 +108,7 @@ async fn other_cluster_at(cluster: &KvCluster, id: u64) -> Member {
     }
     let transport = Arc::new(cluster.network.join(id.into()));
     let disk = Memory::new(u128::from(70 + id));
-    Member::start(Config::new(id).bootstrap([id]), disk, transport).await.unwrap()
+    Member::start(config_alone(id), disk, transport).await.unwrap()
 }
 
 #[track_caller]

@@ -20,15 +20,15 @@ enum Job {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_strict_worker_dead_letters_a_message_instead_of_dropping_its_field() {
+async fn an_exact_worker_dead_letters_a_message_instead_of_dropping_its_field() {
     let broker = Embedded::memory();
     let (raw, typed) = (
         jobs::<Value>(&broker, GroupConfig::default()).await,
         jobs::<Job>(&broker, GroupConfig::default()).await,
     );
     raw.send(json!({ "kind": "Mail", "to": "a", "copy": "b" })).await.unwrap();
-    raw.send(json!({ "kind": "Mail", "address": "a", "copy": null, "old": 1 })).await.unwrap();
-    let worker = typed.worker().schema(Schema::strict().removed(&["old"]));
+    raw.send(json!({ "kind": "Mail", "address": "a", "old": 1 })).await.unwrap();
+    let worker = typed.worker().schema(Schema::exact().removed(&["old"]));
     worker.run(tokio::time::sleep(SECOND), |_| async { Ok(()) }).await.unwrap();
     assert_eq!(typed.group().replay_all().await.unwrap(), 1);
     assert_eq!(typed.consumer().receive().await.unwrap().body, Job::Mail { to: "a".into() });
@@ -89,7 +89,7 @@ fn a_field_is_refused_exactly_if_it_is_not_read() {
         age: Option<std::time::Duration>,
     }
     let refusal = |body: Value| {
-        let decoded = Order::decode_checked(&body.to_string().into(), Schema::strict().removed(&["jobs"]));
+        let decoded = Order::decode_checked(&body.to_string().into(), Schema::exact().removed(&["jobs"]));
         decoded.err().map(|error| error.to_string().split('`').nth(1).unwrap().to_owned())
     };
     let mail = json!({ "kind": "Mail", "address": "a" });
@@ -119,7 +119,7 @@ fn the_check_does_not_return_a_value_that_it_has_serialized() {
     }
 
     let body = Once(Cell::new(7)).encode().unwrap();
-    assert_eq!(Once::decode_checked(&body, Schema::strict()).unwrap().0.get(), 7);
+    assert_eq!(Once::decode_checked(&body, Schema::exact()).unwrap().0.get(), 7);
 }
 
 proptest! {
@@ -131,10 +131,10 @@ proptest! {
     }
 
     #[test]
-    fn exactly_an_unknown_field_with_data_is_refused(to: String, name in "[b-j]{1,3}", number in -1..2) {
+    fn an_unknown_field_is_refused_by_name(to: String, name in "[b-j]{1,3}", number in -1..2) {
         let body = Bytes::from(json!({ "kind": "Mail", "to": to, &name: number }).to_string());
-        let error = Job::decode_checked(&body, Schema::strict()).err().map(|error| error.to_string());
-        prop_assert_eq!(error.map(|error| error.contains(&format!("field `{name}`;"))), (number != 0).then_some(true));
+        let error = Job::decode_checked(&body, Schema::exact()).err().map(|error| error.to_string());
+        prop_assert_eq!(error.map(|error| error.contains(&format!("field `{name}`;"))), Some(true));
     }
 }
 

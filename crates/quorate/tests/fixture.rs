@@ -19,14 +19,14 @@ pub(crate) const SECRET: &str = "000102030405060708090a0b0c0d0e0f";
 pub(crate) const CLIENT_SECRET: &str = "101112131415161718191a1b1c1d1e1f";
 
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Counter<const IS_STRICT: bool = true> {
+pub(crate) struct Counter<const IS_EXACT: bool = true> {
     total: u64,
 }
 
-impl<const IS_STRICT: bool> SerdeStateMachine for Counter<IS_STRICT> {
+impl<const IS_EXACT: bool> SerdeStateMachine for Counter<IS_EXACT> {
     type Command = u64;
     type Response = u64;
-    const SCHEMA: Schema = if IS_STRICT { Schema::strict() } else { Schema::lenient() };
+    const SCHEMA: Schema = if IS_EXACT { Schema::exact() } else { Schema::lenient() };
 
     fn apply(&mut self, amount: u64, _: &ApplyContext) -> u64 {
         self.total = self.total.checked_add(amount).expect("the total fits");
@@ -34,7 +34,7 @@ impl<const IS_STRICT: bool> SerdeStateMachine for Counter<IS_STRICT> {
     }
 }
 
-impl<const IS_STRICT: bool> Queryable for Counter<IS_STRICT> {
+impl<const IS_EXACT: bool> Queryable for Counter<IS_EXACT> {
     type Query = ();
     type Answer = ();
 
@@ -51,7 +51,7 @@ impl Shard for Counters {
     type Response = u64;
     type Query = ();
     type Answer = ();
-    const SCHEMA: Schema = Schema::strict();
+    const SCHEMA: Schema = Schema::exact();
 
     fn apply(&mut self, key: &[u8], amount: u64, _: &Context<'_>) -> u64 {
         *self.totals.entry(key.to_vec()).and_modify(|total| *total += amount).or_insert(amount)

@@ -197,7 +197,7 @@ struct Fragile {
 impl SerdeStateMachine for Fragile {
     type Command = ();
     type Response = ();
-    const SCHEMA: Schema = Schema::strict();
+    const SCHEMA: Schema = Schema::exact();
 
     fn apply(&mut self, (): (), _: &ApplyContext) {
         assert!(self.survives, "private data");

@@ -255,7 +255,6 @@ impl Engine {
     fn input(&mut self, input: Input) {
         let Self { state, consensus, parts } = self;
         match input {
-            Input::Message { from, message } => self.receive(from, message.into()),
             Input::Deadline if parts.sleep.is_asleep() => {}
             Input::Deadline => self.check_deadlines(),
             Input::Propose { id, command } => {

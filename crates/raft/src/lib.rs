@@ -101,7 +101,6 @@ pub mod conformance;
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub mod feed;
 pub mod handle;
-pub mod legacy;
 #[cfg(all(feature = "driver", feature = "wal", feature = "typed"))]
 pub mod manual;
 pub mod members;

@@ -18,6 +18,8 @@ use quorate_transport::faulty::{Faults, Faulty};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::driver::cluster::config_alone;
+
 const TTL: Duration = Duration::from_secs(4);
 
 struct Group {
@@ -40,7 +42,7 @@ impl Group {
 
     async fn start(&mut self, id: u64) {
         self.boots += 1;
-        let mut config = Config::new(id).bootstrap([1, 2, 3]);
+        let mut config = Config::new(id).members([(1, ""), (2, ""), (3, "")]);
         (config.snapshot_after_bytes, config.snapshot_keep_entries) = (2000, 2);
         config.snapshot_on_thread = false;
         self.members.insert(id, start(config, self.disks[&id].clone(), &self.hub, self.boots).await);
@@ -252,7 +254,7 @@ async fn tokens_grow_across_a_restart_from_snapshots_and_a_restore() {
 
 #[tokio::test(start_paused = true)]
 async fn bad_arguments_and_format_1_are_refused() {
-    let mut config = Config::new(1).bootstrap([1]);
+    let mut config = config_alone(1);
     config.format_version = 1;
     let member = start(config, Memory::new(1), &MemoryHub::new(), 1).await;
     let long = "x".repeat(5000);
@@ -288,7 +290,7 @@ async fn a_ttl_too_short_for_a_slow_link_is_an_error_and_blocks_nobody() {
     for id in 1..=2 {
         let transport = Arc::new(Faulty::new(Arc::new(network.join(id.into())), id));
         transport.set(faults);
-        let config = Config::new(id).bootstrap([1, 2]);
+        let config = Config::new(id).members([(1, ""), (2, "")]);
         members.push(Coordinator::start(config, Memory::new(u128::from(id)), transport).await.unwrap());
     }
     for member in &members {

@@ -1,21 +1,20 @@
-//! `Engine` and `legacy::Raft` driven by hand: no runtime, no storage, no network; every write is durable at
-//! once.
+//! `Engine` driven by hand: no runtime, no storage, no network; every write is durable at once.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, StoreId, Time};
-use quorate_raft::engine::{EngineInput, EngineOutput, Envelope, Input, Output, ProposalId, ReadId};
+use quorate_raft::engine::{Engine, EngineInput, EngineOutput, Envelope, Input, Output, ProposalId, ReadId};
 use quorate_raft::status::RoleKind;
 use quorate_raft::storage::{EntryPayload, Recovered};
 use quorate_raft::{Config, ProposeError};
 
-use crate::scripts::any_core::{AnyCore, Kind, on_both};
+use crate::engines;
 
 /// Nodes whose messages are delivered in order, at once, unless the link is cut.
 struct Nodes {
-    rafts: BTreeMap<NodeId, AnyCore>,
+    rafts: BTreeMap<NodeId, Engine>,
     now: Time,
     wires: VecDeque<(NodeId, NodeId, Envelope)>,
     cut: Vec<NodeId>,
@@ -26,11 +25,12 @@ struct Nodes {
 }
 
 impl Nodes {
-    fn new(kind: Kind, count: u64) -> Self {
+    fn new(count: u64) -> Self {
         let rafts = (1..=count).map(|node| {
-            let config = Config::new(node).bootstrap(1..=count);
+            let mut config = Config::new(node).members((1..=count).map(|id| (id, "")));
+            config.bootstrap_wait = Duration::ZERO;
             let recovered = Recovered { store: StoreId::new(node.into()), ..Recovered::default() };
-            (NodeId::new(node), AnyCore::new(kind, config, recovered, BootId::new(node), Time::ZERO))
+            (NodeId::new(node), engines::start(config, recovered, BootId::new(node), Time::ZERO).0)
         });
         Self {
             rafts: rafts.collect(),
@@ -44,7 +44,7 @@ impl Nodes {
         }
     }
 
-    fn raft(&mut self, node: NodeId) -> &mut AnyCore {
+    fn raft(&mut self, node: NodeId) -> &mut Engine {
         self.rafts.get_mut(&node).expect("a node")
     }
 
@@ -120,9 +120,11 @@ impl Nodes {
     }
 
     fn leader(&self) -> NodeId {
-        let leads = |raft: &&AnyCore| raft.status().role == RoleKind::Leader;
-        let in_reach = |raft: &&AnyCore| !self.cut.contains(&raft.status().node);
-        self.rafts.values().filter(in_reach).find(leads).expect("a leader").status().node
+        let leads = |raft: &&Engine| raft.status().role == RoleKind::Leader;
+        let in_reach = |raft: &&Engine| !self.cut.contains(&raft.status().node);
+        let leader = self.rafts.values().filter(in_reach).find(leads).expect("a leader");
+        assert!(engines::is_in_current_format(leader));
+        leader.status().node
     }
 
     /// Proposes commands of 256 KiB at one wake-up, and carries out no output yet.
@@ -143,152 +145,136 @@ impl Nodes {
 
 #[test]
 fn one_node_alone_commits() {
-    on_both(|kind| {
-        let mut nodes = Nodes::new(kind, 1);
-        nodes.run(Duration::from_secs(1));
-        let leader = nodes.leader();
-        nodes.propose(leader, 1);
-        assert_eq!(nodes.answers, [(leader, ProposalId(1), Ok(()))]);
-        nodes.handle(leader, Input::Read { id: ReadId(1) });
-        assert_eq!(nodes.reads, [(leader, ReadId(1), true)]);
-    });
+    let mut nodes = Nodes::new(1);
+    nodes.run(Duration::from_secs(1));
+    let leader = nodes.leader();
+    nodes.propose(leader, 1);
+    assert_eq!(nodes.answers, [(leader, ProposalId(1), Ok(()))]);
+    nodes.handle(leader, Input::Read { id: ReadId(1) });
+    assert_eq!(nodes.reads, [(leader, ReadId(1), true)]);
 }
 
 #[test]
 fn any_node_takes_proposals_and_reads() {
-    on_both(|kind| {
-        let mut nodes = Nodes::new(kind, 3);
-        nodes.run(Duration::from_secs(1));
-        for node in 1..=3 {
-            nodes.propose(NodeId::new(node), node);
-            nodes.handle(NodeId::new(node), Input::Read { id: ReadId(node) });
-        }
-        nodes.run(Duration::from_millis(200));
-        assert_eq!(nodes.answers.len(), 3);
-        assert!(nodes.answers.iter().all(|(_, _, answer)| answer.is_ok()), "{:?}", nodes.answers);
-        assert_eq!(nodes.reads.iter().filter(|read| read.2).count(), 3);
-        let logs: Vec<_> = nodes.applied.values().collect();
-        assert!(logs.len() == 3 && logs.iter().all(|log| log.len() == 3 && *log == logs[0]));
-    });
+    let mut nodes = Nodes::new(3);
+    nodes.run(Duration::from_secs(1));
+    for node in 1..=3 {
+        nodes.propose(NodeId::new(node), node);
+        nodes.handle(NodeId::new(node), Input::Read { id: ReadId(node) });
+    }
+    nodes.run(Duration::from_millis(200));
+    assert_eq!(nodes.answers.len(), 3);
+    assert!(nodes.answers.iter().all(|(_, _, answer)| answer.is_ok()), "{:?}", nodes.answers);
+    assert_eq!(nodes.reads.iter().filter(|read| read.2).count(), 3);
+    let logs: Vec<_> = nodes.applied.values().collect();
+    assert!(logs.len() == 3 && logs.iter().all(|log| log.len() == 3 && *log == logs[0]));
 }
 
 #[test]
 fn a_leader_that_is_cut_off_steps_down_and_another_takes_over() {
-    on_both(|kind| {
-        let mut nodes = Nodes::new(kind, 5);
-        nodes.run(Duration::from_secs(1));
-        let old = nodes.leader();
-        nodes.cut.push(old);
-        nodes.propose(old, 1);
-        nodes.run(Duration::from_secs(2));
-        assert_ne!(nodes.rafts[&old].status().role, RoleKind::Leader);
-        let new = nodes.leader();
-        nodes.propose(new, 2);
-        nodes.cut.clear();
-        nodes.run(Duration::from_secs(2));
-        assert!(nodes.answers.contains(&(new, ProposalId(2), Ok(()))));
-        // Another entry has replaced it in the log, so it can never be committed.
-        assert!(nodes.answers.contains(&(old, ProposalId(1), Err(ProposeError::LeaderChanged))));
-        let term = nodes.rafts[&new].status().term;
-        assert!(nodes.rafts.values().all(|raft| raft.status().term == term));
-    });
+    let mut nodes = Nodes::new(5);
+    nodes.run(Duration::from_secs(1));
+    let old = nodes.leader();
+    nodes.cut.push(old);
+    nodes.propose(old, 1);
+    nodes.run(Duration::from_secs(2));
+    assert_ne!(nodes.rafts[&old].status().role, RoleKind::Leader);
+    let new = nodes.leader();
+    nodes.propose(new, 2);
+    nodes.cut.clear();
+    nodes.run(Duration::from_secs(2));
+    assert!(nodes.answers.contains(&(new, ProposalId(2), Ok(()))));
+    // Another entry has replaced it in the log, so it can never be committed.
+    assert!(nodes.answers.contains(&(old, ProposalId(1), Err(ProposeError::LeaderChanged))));
+    let term = nodes.rafts[&new].status().term;
+    assert!(nodes.rafts.values().all(|raft| raft.status().term == term));
 }
 
 #[test]
 fn without_a_quorum_proposals_and_reads_end_in_time() {
-    on_both(|kind| {
-        let mut nodes = Nodes::new(kind, 3);
-        nodes.run(Duration::from_secs(1));
-        let leader = nodes.leader();
-        nodes.cut = nodes.rafts.keys().copied().filter(|node| *node != leader).collect();
-        nodes.propose(leader, 1);
-        nodes.handle(leader, Input::Read { id: ReadId(1) });
-        nodes.run(Duration::from_secs(7));
-        assert_eq!(nodes.answers, [(leader, ProposalId(1), Err(ProposeError::TimedOut))]);
-        assert_eq!(nodes.reads, [(leader, ReadId(1), false)]);
-        nodes.propose(leader, 2);
-        nodes.run(Duration::from_secs(7));
-        assert_eq!(nodes.answers[1], (leader, ProposalId(2), Err(ProposeError::NoLeader)));
-    });
+    let mut nodes = Nodes::new(3);
+    nodes.run(Duration::from_secs(1));
+    let leader = nodes.leader();
+    nodes.cut = nodes.rafts.keys().copied().filter(|node| *node != leader).collect();
+    nodes.propose(leader, 1);
+    nodes.handle(leader, Input::Read { id: ReadId(1) });
+    nodes.run(Duration::from_secs(7));
+    assert_eq!(nodes.answers, [(leader, ProposalId(1), Err(ProposeError::TimedOut))]);
+    assert_eq!(nodes.reads, [(leader, ReadId(1), false)]);
+    nodes.propose(leader, 2);
+    nodes.run(Duration::from_secs(7));
+    assert_eq!(nodes.answers[1], (leader, ProposalId(2), Err(ProposeError::NoLeader)));
 }
 
 #[test]
 fn proposals_at_one_wake_up_share_a_write_and_a_broadcast() {
-    on_both(|kind| {
-        let mut nodes = Nodes::new(kind, 3);
-        nodes.run(Duration::from_secs(1));
-        let leader = nodes.leader();
-        let now = nodes.now;
-        let raft = nodes.rafts.get_mut(&leader).unwrap();
-        for id in 0..64 {
-            let command = Bytes::from_static(b"x");
-            raft.handle(now, Input::Propose { id: ProposalId(id), command }.into());
-        }
-        let outputs: Vec<EngineOutput> = std::iter::from_fn(|| raft.poll()).collect();
-        let writes =
-            outputs.iter().filter(|output| matches!(output, EngineOutput::Raft(Output::Persist(_)))).count();
-        let sends = outputs.iter().filter(|output| matches!(output, EngineOutput::Send { .. })).count();
-        assert_eq!((writes, sends), (1, 2));
-    });
+    let mut nodes = Nodes::new(3);
+    nodes.run(Duration::from_secs(1));
+    let leader = nodes.leader();
+    let now = nodes.now;
+    let raft = nodes.rafts.get_mut(&leader).unwrap();
+    for id in 0..64 {
+        let command = Bytes::from_static(b"x");
+        raft.handle(now, Input::Propose { id: ProposalId(id), command }.into());
+    }
+    let outputs: Vec<EngineOutput> = std::iter::from_fn(|| raft.poll()).collect();
+    let writes =
+        outputs.iter().filter(|output| matches!(output, EngineOutput::Raft(Output::Persist(_)))).count();
+    let sends = outputs.iter().filter(|output| matches!(output, EngineOutput::Send { .. })).count();
+    assert_eq!((writes, sends), (1, 2));
 }
 
 #[test]
 fn a_burst_enters_the_log_in_turn_and_is_applied_in_order() {
-    on_both(|kind| {
-        for is_leader in [true, false] {
-            let mut nodes = Nodes::new(kind, 3);
-            nodes.run(Duration::from_secs(1));
-            let leader = nodes.leader();
-            let node = *nodes.rafts.keys().find(|node| (**node == leader) == is_leader).expect("a node");
-            nodes.propose_large(node, 40);
-            nodes.settle();
-            assert_eq!(nodes.answers, Vec::from_iter((0..40).map(|id| (node, ProposalId(id), Ok(())))));
-        }
-    });
+    for is_leader in [true, false] {
+        let mut nodes = Nodes::new(3);
+        nodes.run(Duration::from_secs(1));
+        let leader = nodes.leader();
+        let node = *nodes.rafts.keys().find(|node| (**node == leader) == is_leader).expect("a node");
+        nodes.propose_large(node, 40);
+        nodes.settle();
+        assert_eq!(nodes.answers, Vec::from_iter((0..40).map(|id| (node, ProposalId(id), Ok(())))));
+    }
 }
 
 #[test]
 fn proposals_that_never_enter_the_log_are_not_done() {
-    on_both(|kind| {
-        let mut nodes = Nodes::new(kind, 3);
-        nodes.run(Duration::from_secs(1));
-        let leader = nodes.leader();
-        let before = nodes.raft(leader).status().last.index;
-        nodes.cut.push(leader);
-        nodes.propose_large(leader, 40);
-        nodes.settle();
-        assert_eq!(nodes.raft(leader).status().last.index, before + 4, "the window starts at 1 MiB");
+    let mut nodes = Nodes::new(3);
+    nodes.run(Duration::from_secs(1));
+    let leader = nodes.leader();
+    let before = nodes.raft(leader).status().last.index;
+    nodes.cut.push(leader);
+    nodes.propose_large(leader, 40);
+    nodes.settle();
+    assert_eq!(nodes.raft(leader).status().last.index, before + 4, "the window starts at 1 MiB");
 
-        nodes.run(Duration::from_secs(6));
-        assert_eq!(nodes.answers.len(), 40);
-        for (_, id, answer) in &nodes.answers {
-            let expected = if id.0 < 4 { ProposeError::TimedOut } else { ProposeError::NoLeader };
-            assert_eq!(*answer, Err(expected));
-        }
-    });
+    nodes.run(Duration::from_secs(6));
+    assert_eq!(nodes.answers.len(), 40);
+    for (_, id, answer) in &nodes.answers {
+        let expected = if id.0 < 4 { ProposeError::TimedOut } else { ProposeError::NoLeader };
+        assert_eq!(*answer, Err(expected));
+    }
 }
 
 #[test]
 fn entries_that_a_failover_has_lost_do_not_hold_up_later_proposals() {
-    on_both(|kind| {
-        let mut nodes = Nodes::new(kind, 3);
-        nodes.run(Duration::from_secs(1));
-        let deposed = nodes.leader();
-        // The window grows with the load, and is small again after the failover.
-        nodes.propose_large(deposed, 12);
-        nodes.settle();
-        nodes.answers.clear();
-        nodes.cut.push(deposed);
-        nodes.propose_large(deposed, 8);
-        nodes.settle();
-        nodes.run(Duration::from_millis(1500));
-        nodes.cut.clear();
-        nodes.run(Duration::from_millis(500));
+    let mut nodes = Nodes::new(3);
+    nodes.run(Duration::from_secs(1));
+    let deposed = nodes.leader();
+    // The window grows with the load, and is small again after the failover.
+    nodes.propose_large(deposed, 12);
+    nodes.settle();
+    nodes.answers.clear();
+    nodes.cut.push(deposed);
+    nodes.propose_large(deposed, 8);
+    nodes.settle();
+    nodes.run(Duration::from_millis(1500));
+    nodes.cut.clear();
+    nodes.run(Duration::from_millis(500));
 
-        // The new leader's log ends before most of the lost entries.
-        nodes.propose_large(deposed, 2);
-        nodes.settle();
-        let answers = Vec::from_iter(nodes.answers.iter().map(|(_, _, answer)| answer.clone()));
-        assert_eq!(answers, [vec![Err(ProposeError::LeaderChanged); 8], vec![Ok(()); 2]].concat());
-    });
+    // The new leader's log ends before most of the lost entries.
+    nodes.propose_large(deposed, 2);
+    nodes.settle();
+    let answers = Vec::from_iter(nodes.answers.iter().map(|(_, _, answer)| answer.clone()));
+    assert_eq!(answers, [vec![Err(ProposeError::LeaderChanged); 8], vec![Ok(()); 2]].concat());
 }

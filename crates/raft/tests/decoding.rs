@@ -97,24 +97,24 @@ enum Ambiguous {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Sink<const IS_STRICT: bool> {}
+struct Sink<const IS_EXACT: bool> {}
 
-impl<const IS_STRICT: bool> SerdeStateMachine for Sink<IS_STRICT> {
+impl<const IS_EXACT: bool> SerdeStateMachine for Sink<IS_EXACT> {
     type Command = Ambiguous;
     type Response = ();
-    const SCHEMA: Schema = if IS_STRICT { Schema::strict() } else { Schema::lenient() };
+    const SCHEMA: Schema = if IS_EXACT { Schema::exact() } else { Schema::lenient() };
 
     fn apply(&mut self, _: Ambiguous, _: &ApplyContext) {}
 }
 
-impl<const IS_STRICT: bool> Queryable for Sink<IS_STRICT> {
+impl<const IS_EXACT: bool> Queryable for Sink<IS_EXACT> {
     type Query = ();
     type Answer = ();
 
     fn query(&self, (): ()) {}
 }
 
-async fn alone<const IS_STRICT: bool>() -> Node<Sink<IS_STRICT>> {
+async fn alone<const IS_EXACT: bool>() -> Node<Sink<IS_EXACT>> {
     let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
     let node =
         Node::start(Config::new(1).members([(1, "memory:1")]), Memory::new(1), Sink {}, transport).await;
@@ -125,14 +125,14 @@ async fn alone<const IS_STRICT: bool>() -> Node<Sink<IS_STRICT>> {
 
 #[tokio::test(start_paused = true)]
 async fn a_command_that_loses_a_field_in_its_own_encoding_is_refused_or_reported() {
-    let (strict, lenient) = (alone::<true>().await, alone::<false>().await);
-    let error = strict.propose(Ambiguous::Add { key: 1, amount: 2 }).await.unwrap_err();
+    let (exact, lenient) = (alone::<true>().await, alone::<false>().await);
+    let error = exact.propose(Ambiguous::Add { key: 1, amount: 2 }).await.unwrap_err();
     assert!(matches!(error, ProposeError::Encode(_)) && error.to_string().contains("amount"), "{error}");
-    let error = Client::local(&strict).propose(Ambiguous::Add { key: 1, amount: 2 }).await.unwrap_err();
+    let error = Client::local(&exact).propose(Ambiguous::Add { key: 1, amount: 2 }).await.unwrap_err();
     assert!(matches!(error, ClientError::Codec(_)) && error.to_string().contains("amount"), "{error}");
     let command = Ambiguous::Add { key: 1, amount: 2 }.into();
-    assert!(EncodedCommand::with_schema::<Sink<true>>(&command, &strict.status(), Schema::strict()).is_err());
-    strict.propose(Ambiguous::Put { key: 1 }).await.unwrap();
+    assert!(EncodedCommand::with_schema::<Sink<true>>(&command, &exact.status(), Schema::exact()).is_err());
+    exact.propose(Ambiguous::Put { key: 1 }).await.unwrap();
     lenient.propose(Ambiguous::Add { key: 1, amount: 2 }).await.unwrap();
     assert_eq!(lenient.dropped_fields(), ["amount"]);
     Client::local(&lenient).propose(Ambiguous::Add { key: 1, amount: 2 }).await.unwrap();

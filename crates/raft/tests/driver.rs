@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{MemoryGroup, POISON, command, soon};
+use cluster::{MemoryGroup, POISON, command, config_alone, soon};
 use quorate_core::{BootId, ClusterId, NodeId, Outcome};
 use quorate_raft::config::Draws;
 use quorate_raft::error::StartError;
@@ -349,7 +349,7 @@ async fn a_storage_that_panics_stops_the_node() {
 #[tokio::test(start_paused = true)]
 async fn a_backlog_behind_a_slow_disk_is_written_in_bounded_batches() {
     let (disk, seen) = Slow::new(Memory::new(1));
-    let mut config = Config::new(1).bootstrap([1]);
+    let mut config = config_alone(1);
     config.disk_stall_max = Duration::from_secs(1000);
     let node = start_with(&MemoryHub::new(), disk, config).await;
     assert_eq!(soon(node.propose(command("first"))).await, Ok(1));
@@ -395,7 +395,7 @@ async fn a_command_that_the_storage_cannot_hold_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn a_command_larger_than_a_log_record_stops_no_node() {
     let directory = tempfile::tempdir().expect("a directory");
-    let mut config = Config::new(1).bootstrap([1]);
+    let mut config = config_alone(1);
     config.command_bytes_max = 100 << 20;
     let log = quorate_raft::Log::open(directory.path()).expect("it opens");
     let node = start_with(&MemoryHub::new(), log, config).await;
@@ -437,7 +437,7 @@ async fn a_response_that_panics_when_it_is_dropped_stops_the_node() {
     let (disk, seen) = Slow::new(Memory::new(1));
     let links = Arc::new(MemoryHub::new().links(1));
     let draws = Draws { boot: BootId::new(1), seed: 1 };
-    let config = Config::new(1).bootstrap([1]);
+    let config = config_alone(1);
     let node = Node::start_with(config, disk, PanicsOnDrop, links, draws).await.expect("it starts");
     soon(node.wait(|status| status.role == RoleKind::Leader)).await.expect("it leads");
     let shut = seen.shut();
@@ -484,7 +484,7 @@ async fn nodes_talk_over_a_transport() {
     let mut nodes = Vec::new();
     for id in 1..=3u64 {
         let transport: Arc<dyn Transport> = Arc::new(network.join(NodeId::new(id)));
-        let config = Config::new(id).bootstrap(1..=3u64);
+        let config = Config::new(id).members((1..=3u64).map(|id| (id, "")));
         let disk = Memory::new(u128::from(id));
         nodes.push(
             Node::start(config, disk, cluster::Journal::default(), transport).await.expect("it starts"),
@@ -504,7 +504,7 @@ async fn a_transport_is_free_again_after_a_shutdown() {
     let transport: Arc<dyn Transport> = Arc::new(network.join(NodeId::new(1)));
     let disk = Memory::new(1);
     for round in 1..4 {
-        let (config, journal) = (Config::new(1).bootstrap([1]), cluster::Journal::default());
+        let (config, journal) = (config_alone(1), cluster::Journal::default());
         let node = Node::start(config, disk.clone(), journal, Arc::clone(&transport)).await;
         let node = node.expect("nobody else has the protocol");
         assert_eq!(soon(node.propose(command("a"))).await, Ok(round));
@@ -544,7 +544,7 @@ async fn groups_share_a_transport() {
         let transport: Arc<dyn Transport> = Arc::new(network.join(NodeId::new(id)));
         let groups = TransportGroups::new(Arc::clone(&transport)).expect("nobody else has the protocol");
         for group in 0..2 {
-            let mut config = Config::new(id).bootstrap(1..=3u64);
+            let mut config = Config::new(id).members((1..=3u64).map(|id| (id, "")));
             config.group = group;
             let (links, disk) = (Arc::new(groups.links(group)), Memory::new(u128::from(id)));
             let draws = Draws { boot: BootId::new(id), seed: id * 10 + group };
@@ -589,7 +589,7 @@ async fn a_runtime_shutdown_resolves_all_calls() {
 }
 
 async fn start_alone(hub: &MemoryHub, storage: impl Storage) -> Node<cluster::Journal> {
-    start_with(hub, storage, Config::new(1).bootstrap([1])).await
+    start_with(hub, storage, config_alone(1)).await
 }
 
 async fn start_with(hub: &MemoryHub, storage: impl Storage, config: Config) -> Node<cluster::Journal> {

@@ -18,15 +18,15 @@ use quorate_raft::links::MemoryHub;
 use quorate_raft::recovery::{RecoveryError, force_recover};
 use quorate_raft::status::StopReason;
 use quorate_raft::storage::{HealthCheck, Memory, Storage, StorageError};
-use quorate_raft::{Config, Log, Node, StateMachine};
+use quorate_raft::{Log, Node, StateMachine};
 
-use crate::driver::cluster::{Journal, command, soon};
+use crate::driver::cluster::{Journal, command, config_alone, soon};
 
 /// Starts a cluster of one node.
 async fn start<S: StateMachine>(storage: impl Storage, machine: S) -> Result<Node<S>, StartError> {
     static BOOTS: AtomicU64 = AtomicU64::new(1);
     let draws = Draws { boot: BootId::new(BOOTS.fetch_add(1, Ordering::Relaxed)), seed: 1 };
-    let mut config = Config::new(1).bootstrap([1]);
+    let mut config = config_alone(1);
     config.sleep_after = Some(Duration::from_secs(1));
     Node::start_with(config, storage, machine, Arc::new(MemoryHub::new().links(1)), draws).await
 }

@@ -67,8 +67,10 @@ impl<S: StateMachine> Group<S> {
         tune: impl FnOnce(&mut Config),
     ) -> Result<Node<T>, StartError> {
         self.boots += 1;
-        let mut config = Config::new(id).bootstrap([1, 2, 3]);
-        config.bootstrap.take_if(|_| id > 3);
+        let mut config = Config::new(id);
+        if id <= 3 {
+            config = config.members([(1, ""), (2, ""), (3, "")]);
+        }
         (self.tune)(&mut config);
         tune(&mut config);
         let disk = self.disks.entry(id).or_insert(SimulatedDisk::new(self.boots));

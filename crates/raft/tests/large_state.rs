@@ -193,6 +193,7 @@ async fn advancing<T>(call: impl Future<Output = T>) -> T {
 
 fn single(config: &mut Config) {
     config.bootstrap = Some([config.node].into_iter().collect());
+    config.bootstrap_wait = Duration::ZERO;
     (config.snapshot_after_entries, config.snapshot_keep_entries) = (Some(1), 0);
     config.disk_stall_max = Duration::MAX;
 }

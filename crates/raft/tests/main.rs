@@ -15,6 +15,7 @@ mod core;
 mod decoding;
 #[cfg(feature = "driver")]
 mod driver;
+mod engines;
 #[cfg(all(feature = "driver", feature = "wal"))]
 mod files;
 #[cfg(all(feature = "driver", feature = "wal", feature = "typed"))]

@@ -5,8 +5,8 @@
 //! write and its completion, and then loses what was not durable. Raft's safety properties (figure 3) are
 //! checked after each step. The simulation runs deeper, along fewer paths.
 //!
-//! Each scope is explored for `Engine` and for `legacy::Raft`, in a cluster that is already formed. A
-//! starting engine gets its peers' hellos. Its other control messages are lost.
+//! Each scope is explored in a cluster that is already formed, in format 2.1. A starting engine gets its
+//! peers' hellos. Its other control messages are lost.
 //!
 //! Most tests explore small scopes completely.
 //! `cargo test --release -p quorate-raft --test integration model::the_full -- --ignored --nocapture`
@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, Fingerprint, NodeId, StoreId, Time};
-use quorate_raft::engine::{EngineInput, EngineOutput, Envelope, Input, Output, ProposalId};
+use quorate_raft::engine::{Engine, EngineInput, EngineOutput, Envelope, Input, Output, ProposalId};
 use quorate_raft::status::{RoleKind, Status};
 use quorate_raft::storage::{
     Entry, EntryId, EntryPayload, HardState, Index, Recovered, Term, TermRun, Write,
@@ -32,10 +32,9 @@ use quorate_sim::explore::{Explored, Explorer, Scene};
 use quorate_sim::node::Start;
 use quorate_sim::{Action, Event, Node, Violation};
 
-use crate::scripts::any_core::{AnyCore, Kind};
+use crate::engines;
 
 const IDS: [u64; 3] = [1, 2, 3];
-const KINDS: [Kind; 2] = [Kind::Engine, Kind::Legacy];
 
 /// A node with its durable state and its pending writes.
 #[derive(Clone)]
@@ -43,7 +42,7 @@ struct Replica {
     id: u64,
     /// Whether its heartbeats are delivered.
     beats: bool,
-    raft: AnyCore,
+    raft: Engine,
     /// The term in which the cluster was formed. A scope counts its terms from there.
     first_term: Term,
     stored: Stored,
@@ -75,7 +74,6 @@ impl Stored {
 
 /// A cluster that has been formed, and whose nodes have then all stopped.
 struct Cluster {
-    kind: Kind,
     stored: BTreeMap<u64, Stored>,
     hellos: Vec<Mail>,
 }
@@ -101,7 +99,7 @@ impl Replica {
         let mut replica = Self {
             id,
             beats,
-            raft: AnyCore::new(cluster.kind, config(id), recovered(id, &stored), boot, start.now),
+            raft: engines::start(config(id), recovered(id, &stored), boot, start.now).0,
             first_term: cluster.first_term(),
             stored,
             pending: VecDeque::new(),
@@ -311,7 +309,7 @@ fn logs_match(scene: &Scene<'_, Replica, History>) -> Result<(), String> {
 fn lasts(replica: &Replica, envelope: &Envelope, last_term: Term) -> bool {
     let message = envelope.message().expect("control messages are lost");
     let Status { term, role, .. } = replica.raft.status();
-    let may_report_match = matches!(replica.raft, AnyCore::Engine(_)) && role != RoleKind::Follower;
+    let may_report_match = role != RoleKind::Follower;
     match &message.payload {
         Payload::VoteReply { .. } | Payload::AppendAccepted { .. } | Payload::Commit { .. } => {
             message.term <= term
@@ -330,7 +328,7 @@ fn hash_entry(entry: &Entry, state: &mut Fingerprint) {
 }
 
 fn config(id: u64) -> Config {
-    let mut config = Config::new(id).bootstrap(IDS);
+    let mut config = Config::new(id).members(IDS.map(|id| (id, "")));
     // Both only restrict behaviour, so the search reaches more states without them.
     config.pre_vote = false;
     config.check_quorum = false;
@@ -338,32 +336,19 @@ fn config(id: u64) -> Config {
 }
 
 impl Cluster {
-    fn form(kind: Kind) -> Self {
-        let mut cluster =
-            Self { kind, stored: IDS.map(|id| (id, Stored::default())).into(), hellos: Vec::new() };
+    fn form() -> Self {
+        let mut cluster = Self { stored: IDS.map(|id| (id, Stored::default())).into(), hellos: Vec::new() };
         let mut nodes = cluster.start_all();
-        match kind {
-            // Each node writes the first entry itself. It then gets to know all stores.
-            Kind::Legacy => {
-                for (id, node) in &mut nodes {
-                    cluster.drain(*id, node, Time::ZERO);
-                }
-                for stored in cluster.stored.values_mut() {
-                    stored.hard_state.stores =
-                        IDS.map(|id| (NodeId::new(id), StoreId::new(id.into()))).into();
-                }
-            }
-            // The winner of the first election writes it. After a restart, each node greets its peers.
-            Kind::Engine => {
-                cluster.elect(&mut nodes);
-                for (id, mut node) in cluster.start_all() {
-                    node.handle(Time::ZERO, Input::Deadline.into());
-                    let hellos = cluster.drain(id, &mut node, Time::ZERO);
-                    cluster.hellos.extend(hellos);
-                }
-                assert_eq!(cluster.hellos.len(), 6);
-            }
+        // The winner of the first election writes the first entry. After a restart, each node greets its
+        // peers.
+        cluster.elect(&mut nodes);
+        assert!(nodes.values().all(engines::is_in_current_format));
+        for (id, mut node) in cluster.start_all() {
+            node.handle(Time::ZERO, Input::Deadline.into());
+            let hellos = cluster.drain(id, &mut node, Time::ZERO);
+            cluster.hellos.extend(hellos);
         }
+        assert_eq!(cluster.hellos.len(), 6);
         cluster
     }
 
@@ -371,15 +356,14 @@ impl Cluster {
         self.stored[&1].hard_state.term
     }
 
-    fn start_all(&self) -> BTreeMap<u64, AnyCore> {
-        let start = |id| {
-            AnyCore::new(self.kind, config(id), recovered(id, &self.stored[&id]), BootId::new(id), Time::ZERO)
-        };
+    fn start_all(&self) -> BTreeMap<u64, Engine> {
+        let start =
+            |id| engines::start(config(id), recovered(id, &self.stored[&id]), BootId::new(id), Time::ZERO).0;
         IDS.map(|id| (id, start(id))).into()
     }
 
     /// Runs the timer of node 1, with all messages delivered at once, until it leads.
-    fn elect(&mut self, nodes: &mut BTreeMap<u64, AnyCore>) {
+    fn elect(&mut self, nodes: &mut BTreeMap<u64, Engine>) {
         while nodes[&1].status().role != RoleKind::Leader {
             let now = nodes[&1].deadline().expect("an initial member has a timer");
             assert!(now < Time::from_millis(60_000), "the cluster does not form");
@@ -395,7 +379,7 @@ impl Cluster {
     }
 
     /// Carries out a node's writes, and returns its messages.
-    fn drain(&mut self, id: u64, node: &mut AnyCore, now: Time) -> Vec<Mail> {
+    fn drain(&mut self, id: u64, node: &mut Engine, now: Time) -> Vec<Mail> {
         let mut sent = Vec::new();
         while let Some(output) = node.poll() {
             match output {
@@ -455,8 +439,8 @@ struct Scope {
     forgets: bool,
 }
 
-fn explore(kind: Kind, scope: Scope, watched: bool) -> Explored {
-    let cluster = Cluster::form(kind);
+fn explore(scope: Scope, watched: bool) -> Explored {
+    let cluster = Cluster::form();
     let first_term = cluster.first_term();
     let last_term = first_term + scope.terms;
     let mut explorer = Explorer::new(IDS, move |start| Ok(Replica::start(start, &cluster, scope.heartbeats)))
@@ -486,8 +470,8 @@ fn explore(kind: Kind, scope: Scope, watched: bool) -> Explored {
     if watched {
         explorer = explorer.watch(|level| println!("{level:?}"));
     }
-    let explored = explorer.run().unwrap_or_else(|found| panic!("{kind:?}: {found}"));
-    println!("{kind:?}: {explored}");
+    let explored = explorer.run().unwrap_or_else(|found| panic!("{found}"));
+    println!("{explored}");
     assert!(explored.complete);
     explored
 }
@@ -496,10 +480,8 @@ fn explore(kind: Kind, scope: Scope, watched: bool) -> Explored {
 fn one_term_with_an_entry_is_safe_in_every_interleaving() {
     let scope =
         Scope { disk: Disk::AtOnce, heartbeats: true, terms: 1, proposals: 1, crashes: 0, forgets: true };
-    for kind in KINDS {
-        let explored = explore(kind, scope, false);
-        assert!(explored.reached["a commit"] > 0, "{explored}");
-    }
+    let explored = explore(scope, false);
+    assert!(explored.reached["a commit"] > 0, "{explored}");
 }
 
 #[test]
@@ -507,49 +489,41 @@ fn one_term_with_an_entry_is_safe_in_every_interleaving() {
 fn two_terms_are_safe_in_every_interleaving() {
     let scope =
         Scope { disk: Disk::AtOnce, heartbeats: false, terms: 2, proposals: 0, crashes: 1, forgets: true };
-    for kind in KINDS {
-        let explored = explore(kind, scope, false);
-        assert!(explored.reached["commits of two terms"] > 0, "{explored}");
-    }
+    let explored = explore(scope, false);
+    assert!(explored.reached["commits of two terms"] > 0, "{explored}");
 }
 
 #[test]
 fn a_slow_disk_is_safe_in_every_interleaving() {
     let scope =
         Scope { disk: Disk::Later, heartbeats: true, terms: 1, proposals: 0, crashes: 0, forgets: true };
-    for kind in KINDS {
-        let explored = explore(kind, scope, false);
-        assert!(explored.reached["a commit"] > 0, "{explored}");
-    }
+    let explored = explore(scope, false);
+    assert!(explored.reached["a commit"] > 0, "{explored}");
 }
 
 /// Keeping the messages that the search prunes must lead to no other node state or message.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn pruning_obsolete_messages_hides_no_state() {
-    for kind in KINDS {
-        for (terms, proposals, crashes) in [(1, 0, 0), (1, 1, 0), (1, 0, 1)] {
-            let scope =
-                |forgets| Scope { disk: Disk::AtOnce, heartbeats: false, terms, proposals, crashes, forgets };
-            let kept = explore(kind, scope(false), false);
-            let forgotten = explore(kind, scope(true), false);
-            assert_eq!((kept.node_states, kept.parcels), (forgotten.node_states, forgotten.parcels));
-            let goals = |explored: &Explored| {
-                explored.reached.iter().map(|(goal, n)| (*goal, *n > 0)).collect::<Vec<_>>()
-            };
-            assert_eq!(goals(&kept), goals(&forgotten));
-            assert!(kept.states >= forgotten.states);
-        }
+    for (terms, proposals, crashes) in [(1, 0, 0), (1, 1, 0), (1, 0, 1)] {
+        let scope =
+            |forgets| Scope { disk: Disk::AtOnce, heartbeats: false, terms, proposals, crashes, forgets };
+        let kept = explore(scope(false), false);
+        let forgotten = explore(scope(true), false);
+        assert_eq!((kept.node_states, kept.parcels), (forgotten.node_states, forgotten.parcels));
+        let goals = |explored: &Explored| {
+            explored.reached.iter().map(|(goal, n)| (*goal, *n > 0)).collect::<Vec<_>>()
+        };
+        assert_eq!(goals(&kept), goals(&forgotten));
+        assert!(kept.states >= forgotten.states);
     }
 }
 
 #[test]
-#[ignore = "`legacy::Raft` alone takes about 15 minutes and 3.5 GB in a release build"]
+#[ignore = "takes more than 15 minutes and 3.5 GB in a release build"]
 fn the_full_scope_is_safe_in_every_interleaving() {
     let scope =
         Scope { disk: Disk::AtOnce, heartbeats: false, terms: 2, proposals: 2, crashes: 1, forgets: true };
-    for kind in KINDS {
-        let explored = explore(kind, scope, true);
-        assert!(explored.reached["commits of two terms"] > 0, "{explored}");
-    }
+    let explored = explore(scope, true);
+    assert!(explored.reached["commits of two terms"] > 0, "{explored}");
 }

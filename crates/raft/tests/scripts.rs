@@ -1,10 +1,7 @@
-//! Golden scripts: step-by-step transcripts of a cluster of cores.
+//! Golden scripts: step-by-step transcripts of a cluster of engines, in format 2.1.
 //!
 //! A script in `tests/scripts` is a list of commands, each after `> ` and followed by its output. Run with
 //! `QUORATE_ACCEPT=1` to record the current output, and then review the diff.
-//!
-//! Each test runs its script on `Engine`, and the script of the same name in `tests/scripts/legacy` on
-//! `legacy::Raft`.
 //!
 //! | command | meaning |
 //! |---|---|
@@ -25,7 +22,6 @@
 //! loaded and snapshotted as soon as a core asks. The engine's control messages, such as hellos, arrive at
 //! once unless their link is cut, and are not shown.
 
-pub(crate) mod any_core;
 mod script;
 
 use script::run;

@@ -25,7 +25,7 @@ impl SerdeStateMachine for Counter {
     type Response = u64;
 
     fn apply(&mut self, amount: u64, context: &ApplyContext) -> u64 {
-        self.stamps.push((context.time(), context.elapsed()));
+        self.stamps.push((context.time(), context.lease_clock()));
         self.total += amount;
         self.total
     }
@@ -138,7 +138,7 @@ async fn an_idle_handle_survives_a_lost_first_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_nodes_see_the_leaders_time_and_elapsed_time_skips_leader_changes() {
+async fn all_nodes_see_the_leaders_time_and_lease_clock() {
     let group = counters(|_| {}).await;
     for change_leader in [false, false, true] {
         sleep(Duration::from_secs(100)).await;
@@ -149,8 +149,9 @@ async fn all_nodes_see_the_leaders_time_and_elapsed_time_skips_leader_changes() 
     }
     let stamps = group[1].read(|counter| counter.stamps.clone()).await.unwrap();
     assert_eq!(group[2].read(|counter| counter.stamps.clone()).await.unwrap(), stamps);
-    let elapsed: Vec<_> = stamps.iter().map(|(_, elapsed)| elapsed.as_secs()).collect();
-    assert_eq!(elapsed, [0, 100, 100]);
+    let elapsed: Vec<_> =
+        stamps.iter().map(|(_, clock)| (*clock - stamps[0].1).as_secs_f64().round() as u64).collect();
+    assert_eq!(elapsed, [0, 100, 200]);
     assert!(stamps[0].0 > std::time::UNIX_EPOCH + Duration::from_secs(1_700_000_000));
     assert_eq!(stamps[2].0.duration_since(stamps[0].0).unwrap().as_secs_f64().round(), 200.0);
 }

@@ -21,7 +21,7 @@ use crate::driver::cluster::{Journal, command};
 const GROUPS: u64 = 20;
 
 fn config(id: u64, group: u64) -> Config {
-    let mut config = Config::new(id).bootstrap([1, 2, 3]);
+    let mut config = Config::new(id).members([(1, ""), (2, ""), (3, "")]);
     (config.group, config.sleep_after) = (group, Some(Duration::from_secs(2)));
     config
 }

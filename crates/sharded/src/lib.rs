@@ -43,10 +43,6 @@ pub mod manual {
     ///
     /// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
     pub mod operations {}
-
-    // The page is part of `operations`. The module stays, so that its path resolves.
-    #[doc(hidden)]
-    pub mod recovery {}
 }
 
 pub mod recovery;

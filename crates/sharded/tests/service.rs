@@ -300,7 +300,8 @@ async fn another_raft_group_keeps_its_part_of_the_log_and_the_transport() {
             })
             .await;
         assert_eq!(server.client().propose("a", Command::Append(0)).await, Ok(start));
-        let config = raft::Config::new(1).group(7).bootstrap([1]);
+        let mut config = raft::Config::new(1).group(7).members([(1, "")]);
+        config.bootstrap_wait = ms(0);
         let node =
             raft::Node::start(config, cluster.log(1).group(7), Counter::default(), transport).await.unwrap();
         assert_eq!(node.propose(1).await, Ok(start as u64));
@@ -332,7 +333,7 @@ fn a_config_needs_only_its_node_and_seed_and_has_no_unknown_field() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_strict_shard_stops_instead_of_dropping_a_field() {
+async fn an_exact_shard_stops_instead_of_dropping_a_field() {
     #[derive(Default, Serialize, Deserialize)]
     struct Sizes(std::collections::BTreeMap<String, Size>);
     #[derive(Serialize, Deserialize)]
@@ -344,7 +345,7 @@ async fn a_strict_shard_stops_instead_of_dropping_a_field() {
         type Response = ();
         type Query = ();
         type Answer = ();
-        const SCHEMA: quorate_sharded::Schema = quorate_sharded::Schema::strict();
+        const SCHEMA: quorate_sharded::Schema = quorate_sharded::Schema::exact();
         fn apply(&mut self, _: &[u8], _: Command, _: &Context<'_>) {}
         fn query(&self, _: &[u8], (): (), _: &Context<'_>) {}
         fn split(&mut self, _: &[u8]) -> Self {
@@ -366,7 +367,7 @@ async fn a_strict_shard_stops_instead_of_dropping_a_field() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_strict_shard_refuses_a_command_that_loses_a_field_in_the_log() {
+async fn an_exact_shard_refuses_a_command_that_loses_a_field_in_the_log() {
     /// An `OldAdd` decodes as an `Add`, and that as a `Put`.
     #[derive(Serialize, Deserialize)]
     #[serde(untagged)]
@@ -390,7 +391,7 @@ async fn a_strict_shard_refuses_a_command_that_loses_a_field_in_the_log() {
         type Response = ();
         type Query = ();
         type Answer = ();
-        const SCHEMA: quorate_sharded::Schema = quorate_sharded::Schema::strict();
+        const SCHEMA: quorate_sharded::Schema = quorate_sharded::Schema::exact();
         fn apply(&mut self, _: &[u8], _: Ambiguous, _: &Context<'_>) {}
         fn query(&self, _: &[u8], (): (), _: &Context<'_>) {}
         fn split(&mut self, _: &[u8]) -> Self {

@@ -62,7 +62,7 @@ impl<C: Write, const VERSION: u32> Shard for Program<C, VERSION> {
     type Answer = Option<u64>;
 
     const APPLICATION_VERSION: u32 = VERSION;
-    const SCHEMA: Schema = if VERSION == 0 { Schema::strict() } else { Schema::lenient() };
+    const SCHEMA: Schema = if VERSION == 0 { Schema::exact() } else { Schema::lenient() };
 
     fn required_version(command: &C) -> u32 {
         if command.parts().1.is_some() { VERSION } else { 0 }
@@ -142,7 +142,7 @@ async fn an_old_server_refuses_a_command_with_a_field_that_it_lacks() {
         assert_eq!(client.query("a", ()).await, Ok(Some(1)));
     }
     check::<Old, New>("needs application version 2").await;
-    // A strict schema also covers a program that has not raised its version.
+    // An exact schema also covers a program that has not raised its version.
     check::<Program<Set, 0>, Program<SetIf, 0>>("only_if").await;
 }
 

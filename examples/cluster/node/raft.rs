@@ -31,11 +31,14 @@ pub(super) async fn start(
     transport: Arc<dyn Transport>,
 ) -> Result<Replicated, NodeError> {
     let mut config = Config::new(options.id);
-    config.bootstrap_requires_all = options.nodes > 1;
     let refuse_after = Duration::from_millis(options.refuse_after);
     (config.proposal_timeout, config.read_timeout) = (refuse_after, refuse_after);
     if options.found {
-        config = config.bootstrap(1..=options.nodes);
+        config = config.members((1..=options.nodes).map(|id| (id, "")));
+        if options.nodes == 1 {
+            // The node has no peers that could hold an earlier cluster.
+            config.bootstrap_wait = Duration::ZERO;
+        }
     }
     Replicated::start(config, directory, transport).await
 }
@@ -265,7 +268,8 @@ mod tests {
     use crate::store::{Condition, Deadline, Expiry, Previous};
 
     async fn single(format_version: u8) -> (Replicated, tempfile::TempDir) {
-        let (mut config, dir) = (Config::new(1).bootstrap([1]), tempfile::tempdir().unwrap());
+        let (mut config, dir) = (Config::new(1).members([(1, "")]), tempfile::tempdir().unwrap());
+        config.bootstrap_wait = Duration::ZERO;
         config.format_version = format_version;
         let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
         (Replicated::start(config, dir.path().into(), transport).await.unwrap(), dir)

@@ -80,7 +80,9 @@ impl Registry {
 /// Starts a registry for this process alone, in memory.
 pub(crate) async fn local_registry() -> Result<registry::Server, BoxError> {
     let transport = Arc::new(Endpoint::builder(CLUSTER, 1.into()).start_client(Tcp)?);
-    let config = registry::Config::new(1).bootstrap([1]);
+    let mut config = registry::Config::new(1).members([(1, "")]);
+    // No other process can reach this node, so it need not listen for an existing cluster.
+    config.bootstrap_wait = Duration::ZERO;
     Ok(registry::Server::start(config, Memory::new(1), transport).await?)
 }
 

@@ -34,7 +34,7 @@ impl SerdeStateMachine for Account {
     type Response = Receipt;
 
     const APPLICATION_VERSION: u32 = 1;
-    const SCHEMA: Schema = Schema::strict();
+    const SCHEMA: Schema = Schema::exact();
 
     fn required_version(command: &Command) -> u32 {
         matches!(command, Command::Refund(_)).into()

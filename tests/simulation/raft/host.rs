@@ -34,7 +34,6 @@ use super::machine::Machine;
 use super::operator::Directory;
 use super::options::{Options, promise};
 use super::programs::Program;
-use super::release::Release;
 use super::seen::{Answer, Seen};
 use super::shadow::{Shadow, Written};
 use super::uplink::Uplink;
@@ -42,7 +41,9 @@ use super::uplink::Uplink;
 /// A simulated node: the core, and a driver with simulated delays.
 pub struct Host {
     id: NodeId,
-    raft: Release,
+    raft: Engine,
+    /// Whether its config allows format 2.
+    is_upgraded: bool,
     now: Time,
     store: StoreId,
     /// What its earlier disks held when they were lost.
@@ -156,21 +157,23 @@ impl Host {
         self.durable().holds(id) || self.lost.iter().any(|disk| disk.holds(id))
     }
 
-    /// What may vote once a term: the disk, or in format 1 the node.
-    pub fn voter_identity(&self) -> StoreId {
-        match self.raft {
-            Release::New(_) if self.wiped => self.store,
-            _ => StoreId::new(self.id.get().into()),
-        }
+    /// Whether it runs format 1 on a replaced disk, which that format never promotes.
+    pub fn has_lost_its_vote(&self) -> bool {
+        self.wiped && !self.is_upgraded
     }
 
-    pub(super) fn members(&self) -> Option<Members> {
-        self.raft.engine().map(Engine::members)
+    /// What may vote once a term: the disk, or in format 1 the node.
+    pub fn voter_identity(&self) -> StoreId {
+        if self.is_upgraded && self.wiped { self.store } else { StoreId::new(self.id.get().into()) }
+    }
+
+    pub(super) fn members(&self) -> Members {
+        self.raft.members()
     }
 
     /// When its lease ends by its own clock, if it has one and the clocks keep to their bounds.
     pub fn lease_expiry(&self) -> Option<Time> {
-        self.raft.engine().filter(|_| self.options.features.clocks_are_bounded)?.lease_expiry()
+        self.raft.lease_expiry().filter(|_| self.options.features.clocks_are_bounded)
     }
 
     pub(super) fn has_open_requests(&self) -> bool {
@@ -241,6 +244,9 @@ impl Host {
                     Ok(Some(newest)) => {
                         if self.durable().last() > 0 {
                             self.options.deployment.borrow_mut().with_log.insert(self.id);
+                        }
+                        if self.durable().hard.term > 0 {
+                            self.options.deployment.borrow_mut().with_term.insert(self.id);
                         }
                         let late = self.options.faults.disks.completion_delay_max;
                         if late.is_zero() {
@@ -347,7 +353,7 @@ impl Host {
                 _ => {}
             }
         }
-        let is_asleep = self.raft.engine().is_some_and(Engine::is_asleep);
+        let is_asleep = self.raft.is_asleep();
         if std::mem::replace(&mut self.was_asleep, is_asleep) != is_asleep {
             self.count(if is_asleep { "nodes fell asleep" } else { "nodes woke" });
         }
@@ -361,7 +367,6 @@ impl Host {
 
     fn output(&mut self, output: Output) {
         match output {
-            Output::Send { to, message } => self.send(to, message.into()),
             Output::Persist(write) => {
                 for entry in &write.entries {
                     if let EntryPayload::Membership(membership) = &entry.payload {

@@ -147,7 +147,7 @@ impl StateMachine for Registers {
         for (command, &context) in batch.iter().zip(contexts) {
             let operation = OperationId::of(&command.0).expect("a command names its operation");
             let mut hash = Fingerprint::default();
-            (self.state.history, context.index(), context.time(), context.elapsed()).hash(&mut hash);
+            (self.state.history, context.index(), context.time()).hash(&mut hash);
             (context.lease_clock(), context.application_version(), &command.0).hash(&mut hash);
             let (needed, version) = (command.version(), self.state.version);
             if needed > version || version > self.version || version != context.application_version() {

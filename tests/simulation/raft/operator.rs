@@ -34,6 +34,8 @@ pub struct Deployment {
     pub(super) restored: Option<NodeId>,
     /// The nodes that have stored an entry.
     pub(super) with_log: BTreeSet<NodeId>,
+    /// The nodes that have stored a term.
+    pub(super) with_term: BTreeSet<NodeId>,
 }
 
 /// A node's log and its state machine's database, which are moved together.
@@ -75,7 +77,6 @@ pub fn operate(run: &mut Run, invariants: impl FnOnce(&mut World<Host>)) -> Resu
     let swarm = &mut run.swarm;
     let mut options = Options::draw(swarm).with_features(swarm);
     (options.wipe, options.faults.disks.lost_max) = (None, 0);
-    options.config.bootstrap_requires_all = true;
     options.config.bootstrap_wait = Duration::ZERO;
     options.config.change_timeout = Duration::from_secs(3);
     options.chaos = Duration::from_secs(swarm.pick("operated_s", &[2, 4, 4, 8]));
@@ -186,7 +187,7 @@ impl Operator {
         let has_recovered = |(victim, longest): (NodeId, Index)| {
             let victim = host(cluster, victim);
             victim.status().commit > longest.max(newest)
-                && victim.members().is_some_and(|members| members.nodes.iter().all(|member| !member.changing))
+                && victim.members().nodes.iter().all(|member| !member.changing)
         };
         match self.loss {
             _ if !self.formed => false,

@@ -51,7 +51,6 @@ pub fn simulate(run: &mut Run, invariants: impl FnOnce(&mut World<Host>)) -> Res
     // differently.
     if !run.swarm.chance("format_1", if options.wipe.is_some() { 600_000 } else { 150_000 }) {
         options.deployment.get_mut().upgraded = (1..=options.nodes).map(NodeId::new).collect();
-        options.config.bootstrap_requires_all = true;
         options.config.bootstrap_wait = Duration::ZERO;
     }
     let mut cluster = cluster(run, options, invariants);

@@ -143,7 +143,7 @@ async fn a_store_and_a_log_stand_in_for_each_other() {
     kv.put("key", VALUE).await.unwrap();
     kv.shutdown().await;
     // A member in memory leaves a snapshot with data.
-    let (log, mut config) = (Log::open(data.path("parts/log")).unwrap(), Config::new(1).bootstrap([1]));
+    let (log, mut config) = (Log::open(data.path("parts/log")).unwrap(), config_alone(1));
     config.snapshot_part_bytes = 64 << 10;
     let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
     let kv = Member::start_with(config, log, transport, Store::in_memory(), ServerConfig::default())
@@ -232,7 +232,7 @@ async fn a_poison_command_is_shown_and_skipped() {
     let start = async || {
         let (log, transport) =
             (Log::open(data.path("log")).unwrap(), MemoryNetwork::new(1.into()).join(1.into()));
-        Node::start(Config::new(1).bootstrap([1]), log, crate::Opaque, Arc::new(transport)).await.unwrap()
+        Node::start(config_alone(1), log, crate::Opaque, Arc::new(transport)).await.unwrap()
     };
     let node = start().await;
     node.propose("poison").await.unwrap_err();

@@ -123,7 +123,7 @@ async fn a_copy_beside_other_voters_needs_no_force() {
     let mut nodes = Vec::new();
     for id in 1..=2 {
         let log = Log::open_healing(data.path(&format!("node-{id}/log"))).unwrap().group(group);
-        let config = Config::new(id).group(group).bootstrap([1, 2]);
+        let config = Config::new(id).group(group).members([(1, ""), (2, "")]);
         let transport = Arc::new(network.join(NodeId::new(id)));
         nodes.push(quorate_raft::Node::start(config, log, crate::Opaque, transport).await.unwrap());
     }

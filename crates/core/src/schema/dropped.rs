@@ -71,7 +71,7 @@ impl Dropped {
         match &self.author {
             Some(author) => {
                 let has_other_removals = author.removed.iter().any(|field| !self.is_declared(field));
-                self.schema.is_strict && (self.is_from_newer || has_other_removals)
+                self.schema.is_exact && (self.is_from_newer || has_other_removals)
             }
             // A command records no skipped fields. So a field counts as absent only if another may have
             // replaced it.
@@ -105,18 +105,10 @@ impl Dropped {
         }
         let is_rename = self.may_be_renamed && !self.absent.is_empty();
         let are_additions = self.is_from_newer && !is_rename;
-        if self.schema.is_strict && !self.is_empty() && !are_additions {
+        if self.schema.is_exact && !self.is_empty() && !are_additions {
             return Err(self.to_string());
         }
         Ok(())
-    }
-
-    /// For a value whose author is not recorded: makes [`Schema::strict`] refuse only what may be a rename.
-    /// That is a guess, so it does not apply to an exact schema.
-    #[must_use]
-    pub fn allowing_additions(mut self) -> Self {
-        self.schema.is_strict &= self.may_be_renamed || self.schema.is_exact;
-        self
     }
 
     /// Records a field of an unknown struct. Returns false if its removal is declared.
@@ -135,7 +127,7 @@ impl Dropped {
         is_undeclared
     }
 
-    /// Fails under a strict schema. Otherwise logs a warning, once for each type and field in a process.
+    /// Fails under an exact schema. Otherwise logs a warning, once for each type and field in a process.
     #[cfg(feature = "schema")]
     pub fn enforce<T>(&self) -> Result<(), String> {
         use std::sync::{Mutex, PoisonError};
@@ -145,7 +137,7 @@ impl Dropped {
 
         if self.is_empty() {
             return Ok(());
-        } else if self.schema.is_strict {
+        } else if self.schema.is_exact {
             return Err(self.to_string());
         }
         let name = core::any::type_name::<T>();

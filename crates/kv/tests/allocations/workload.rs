@@ -169,7 +169,7 @@ struct Sum(u64);
 impl SerdeStateMachine for Sum {
     type Command = Put;
     type Response = u64;
-    const SCHEMA: Schema = Schema::strict();
+    const SCHEMA: Schema = Schema::exact();
 
     fn apply(&mut self, Put { key, value }: Put, _: &ApplyContext) -> u64 {
         self.0 = self.0.wrapping_add(key).wrapping_add(value.len() as u64);

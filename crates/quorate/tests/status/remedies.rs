@@ -141,7 +141,7 @@ struct Versioned<const VERSION: u32> {
 impl<const VERSION: u32> SerdeStateMachine for Versioned<VERSION> {
     type Command = u64;
     type Response = u64;
-    const SCHEMA: Schema = Schema::strict();
+    const SCHEMA: Schema = Schema::exact();
     const APPLICATION_VERSION: u32 = VERSION;
 
     fn apply(&mut self, amount: u64, _: &ApplyContext) -> u64 {

@@ -211,13 +211,13 @@ async fn a_merge_function_gets_bincode_unless_it_is_declared_to_read_both() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_strict_handle_refuses_to_read_what_it_would_drop() {
+async fn an_exact_handle_refuses_to_read_what_it_would_drop() {
     let network = Network::new();
     let store = network.start(&disk(1), founder(1, 1)).await;
     names(&store).typed().put("alice", &New { notes: vec!["a note".into()], ..NEW }).await.unwrap();
-    let strict = names(&store).typed::<Old>().schema(quorate_transport::codec::Schema::strict());
-    assert!(matches!(strict.get("alice").await, Err(StoreError::Codec(text)) if text.contains("`notes`")));
-    assert!(strict.scan("", 9).await.is_err());
+    let exact = names(&store).typed::<Old>().schema(quorate_transport::codec::Schema::exact());
+    assert!(matches!(exact.get("alice").await, Err(StoreError::Codec(text)) if text.contains("`notes`")));
+    assert!(exact.scan("", 9).await.is_err());
     assert_eq!(names(&store).typed().get("alice").await, Ok(Some(OLD)));
 }
 

@@ -47,7 +47,7 @@ pub(super) struct Conditions {
 impl EncodedCommand {
     /// Encodes a command for the node that has this status. Pass it through [`wrap`](Self::wrap) next.
     ///
-    /// A state machine with an exact or strict schema needs [`with_schema`](Self::with_schema) instead.
+    /// A state machine with an exact schema needs [`with_schema`](Self::with_schema) instead.
     ///
     /// # Errors
     ///
@@ -60,7 +60,7 @@ impl EncodedCommand {
     ///
     /// # Errors
     ///
-    /// Also if the schema is strict and the command loses a field in its own encoding, which would stop each
+    /// Also if the schema is exact and the command loses a field in its own encoding, which would stop each
     /// node that applies it.
     pub fn with_schema<S: StateMachine>(
         command: &S::Command,
@@ -154,7 +154,7 @@ impl Conditions {
     }
 }
 
-/// A committed command that does not decode, or that loses a field under a strict schema, would stop every
+/// A committed command that does not decode, or that loses a field under an exact schema, would stop every
 /// node, also after a restart. `source` is known to decode.
 fn checked<S: StateMachine>(
     encoded: Result<Bytes, CommandError>,
@@ -166,7 +166,7 @@ fn checked<S: StateMachine>(
         return Ok((bytes, None));
     }
     let cause = match decode::<S>(&bytes, schema) {
-        Ok((_, dropped)) if schema.is_strict() && !dropped.is_empty() => {
+        Ok((_, dropped)) if schema.is_exact() && !dropped.is_empty() => {
             format!("it loses the fields {:?}", dropped.fields)
         }
         Ok((decoded, dropped)) => {
@@ -177,14 +177,14 @@ fn checked<S: StateMachine>(
     Err(CommandError(format!("it does not decode from its own encoding: {cause}")))
 }
 
-/// Also returns the fields that the command's type lacks, if the type is `Typed` or the schema is strict.
+/// Also returns the fields that the command's type lacks, if the type is `Typed` or the schema is exact.
 pub(crate) fn decode<S: StateMachine>(
     bytes: &Bytes,
     schema: Schema,
 ) -> Result<(S::Command, Dropped), CommandError> {
     let mut dropped = Dropped::new(schema);
     // Other types would copy the bytes to note what they drop.
-    let command = match S::Command::IS_BINCODE.is_some() || schema.is_strict() {
+    let command = match S::Command::IS_BINCODE.is_some() || schema.is_exact() {
         true => S::Command::decode_noting(bytes, &mut dropped),
         false => S::Command::decode(bytes.clone()),
     };

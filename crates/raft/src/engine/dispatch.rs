@@ -25,7 +25,7 @@ impl Engine {
         match envelope.0 {
             _ if from == state.node() => state.refuse(from, "a message from this node to itself"),
             Contents::Raft(header, message) => {
-                if !state.managed || admission::admit(state, &parts.repairs, from, header, &message) {
+                if admission::admit(state, &parts.repairs, from, header, &message) {
                     consensus.receive(state, parts, from, header, message);
                 }
             }

@@ -5,28 +5,15 @@
 
 use quorate_transport::Transport;
 
-use super::{AnyApplier, Engine};
+use super::Engine;
 use crate::types::config::Config;
 use crate::types::error::Misconfiguration;
-use crate::types::identity::Identity;
 
 impl Engine {
     /// Turns on the features that `Node`'s driver supports. They are off by default, because they produce
     /// outputs that a user's own driver does not expect.
-    pub(crate) fn run_in_node(&mut self, applier: &mut AnyApplier, can_replace_log: bool) {
-        // A strict schema refuses stored fields that the user's types lack, unless a newer program can be
-        // assumed to have written them. `program` is a hash of this program's types and version, and is
-        // `None` under other schemas. The identity records the last program that has read this node's data.
-        let program = applier.program();
+    pub(crate) fn run_in_node(&mut self, can_replace_log: bool) {
         let state = &mut self.state;
-        // A node that starts empty will hold only what its cluster sends it.
-        if program.is_some() && state.log.last() == 0 && Identity::read(state.hard()).is_some() {
-            state.set_identity(Identity { program: Identity::ANY_PROGRAM, ..state.identity() });
-        }
-        let recorded = state.identity().program;
-        applier.state.drops.has_read_data = program == Some(recorded);
-        applier.state.drops.has_joined_empty = recorded == Identity::ANY_PROGRAM;
-
         // An entry leaves the cache once it is applied and replicated.
         state.driver.releases_entries = true;
         self.parts.repairs.can_replace_log = can_replace_log;
@@ -34,7 +21,7 @@ impl Engine {
         self.parts.readiness.is_monitored = true;
         // The node tries its migration before it declares a newer application version, whose commit cannot be
         // undone.
-        self.parts.versions.try_migrations(state, program);
+        self.parts.versions.try_migrations(state);
     }
 
     /// Fails if the storage belongs to a cluster of another name than the transport's.

@@ -27,7 +27,7 @@ impl Engine {
         let has_calls = self.has_calls();
         self.parts.readiness.update(&mut self.state, has_calls);
         self.parts.readiness.track_progress(&self.state, &self.consensus.applying);
-        if self.parts.versions.has_upgrade_work() {
+        if self.parts.versions.is_trial_pending() {
             self.flush_upgrade();
         }
         if self.parts.verification.is_starting() {
@@ -74,7 +74,7 @@ impl Engine {
         }
         let (admin, mut context) = parts.admin_with_context(&mut consensus.transfer);
         admin.poll(state, &mut context);
-        if state.managed && membership::may_reconfigure(state, &consensus.transfer) && self.reconfigure() {
+        if membership::may_reconfigure(state, &consensus.transfer) && self.reconfigure() {
             handshake::greet_new_members(&mut self.state, &self.parts.versions, &self.parts.clocks);
         }
         if !self.parts.proposals.has_accepted() {

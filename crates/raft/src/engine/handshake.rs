@@ -295,7 +295,7 @@ pub(super) fn send_profile(
     clocks: &Clocks,
     to: NodeId,
 ) {
-    if state.managed && (state.configuration().revision.is_some() || versions::reads_format_2_1(state, to)) {
+    if state.configuration().revision.is_some() || versions::reads_format_2_1(state, to) {
         let hello = own_hello(state, versions, clocks, to, admin.is_adding(to), true);
         state.send_control(to, Control::Hello(Hello { is_reply: true, ..hello }));
     }

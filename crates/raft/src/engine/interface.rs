@@ -120,7 +120,7 @@ pub enum AdminRequest {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum EngineOutput {
-    /// Work for the storage or state machine, an answer, or an event. Never [`Output::Send`].
+    /// Work for the storage or state machine, an answer, or an event.
     Raft(Output),
     /// Send a message. It may be lost.
     Send {

@@ -7,18 +7,10 @@ use super::event::Event;
 use crate::storage::{SnapshotMeta, Write, WriteId};
 use crate::types::entry::{Entry, EntryId, EntryPayload, Index};
 use crate::types::error::{ProposeError, ReadError};
-use crate::types::message::Message;
 
-/// An input to [`Raft`](crate::legacy::Raft), or to the engine through [`EngineInput`](super::EngineInput).
+/// An input to the engine, passed as an [`EngineInput`](super::EngineInput).
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// A message arrived.
-    Message {
-        /// The sender, as identified by the transport.
-        from: NodeId,
-        /// The message.
-        message: Message,
-    },
     /// The timer fired. An early or late timer is safe.
     Deadline,
     /// The application proposes a command. It is answered exactly once: by [`Output::Apply`] with its id, or
@@ -68,16 +60,9 @@ pub enum Input {
     },
 }
 
-/// An action for the driver of [`Raft`](crate::legacy::Raft) or [`Engine`](super::Engine). Execute them in order.
+/// An action for the driver of an [`Engine`](super::Engine). Execute them in order.
 #[derive(Clone, Debug)]
 pub enum Output {
-    /// Send a message. It may be lost.
-    Send {
-        /// The receiver.
-        to: NodeId,
-        /// The message.
-        message: Message,
-    },
     /// Write to storage, in order, and report [`Input::Persisted`] once the write is durable.
     Persist(Write),
     /// Read entries, in order with the writes, and report [`Input::Loaded`].

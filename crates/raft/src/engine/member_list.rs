@@ -120,7 +120,7 @@ impl MemberList {
     ) {
         let report = report(state, versions, stop_checks);
         self.track_lag(state);
-        if !state.managed || report.configuration.is_joint() {
+        if report.configuration.is_joint() {
             return;
         }
         let voters = report.configuration.voters.keys().copied();

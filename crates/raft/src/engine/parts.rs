@@ -240,7 +240,7 @@ impl Hooks for Parts {
             if self.stop_checks.may_stop(state) || self.readiness.has_stalled_disk(state) {
                 state.send_control(leader, Control::StopCheck(0, StopCheck::Absent));
             }
-        } else if state.managed {
+        } else {
             self.rollback.check(state, commit);
         }
     }

@@ -135,8 +135,7 @@ impl Readiness {
     fn load_target(&self, state: &State) -> Option<Index> {
         state.leader()?;
         // Only such a follower asks for the leader's commit index, in `update`.
-        let is_asking =
-            self.is_monitored && state.managed && state.identity().instance.is_some() && !state.is_leader();
+        let is_asking = self.is_monitored && state.identity().instance.is_some() && !state.is_leader();
         let reported = if is_asking { self.leader_commit? } else { 0 };
         Some(reported.max(state.log.commit()))
     }
@@ -145,7 +144,7 @@ impl Readiness {
     /// is unknown.
     #[inline]
     pub(super) fn update(&mut self, state: &mut State, has_calls: bool) {
-        let Some(leader) = state.leader().filter(|leader| state.managed && *leader != state.node()) else {
+        let Some(leader) = state.leader().filter(|leader| *leader != state.node()) else {
             return;
         };
         let now = state.now;

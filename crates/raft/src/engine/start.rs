@@ -34,8 +34,14 @@ impl Engine {
     ) -> Result<Self, StartError> {
         let is_owner = Identity::check_owner(&recovered, config.node)?;
         let is_empty = recovered.latest_membership().is_none();
-        let mut engine = Self::unmanaged(config, recovered, boot, seed, now)?;
-        let state = &mut engine.state;
+        config.check().map_err(ConfigError::from)?;
+        let has_log = recovered.last > 0;
+        let mut state = State::new(config, recovered, boot, seed, now)?;
+        if state.config.format_version == 1 {
+            format_1::form_cluster(&mut state);
+        }
+        let consensus = Consensus::new(&mut state);
+        let parts = Parts::new(&state, has_log);
         if state.identity().fenced {
             return Err(match state.is_newly_recovered() {
                 true => Misconfiguration::RecoveryAbandoned.into(),
@@ -45,7 +51,6 @@ impl Engine {
         if is_empty && state.identity().restored {
             return Err(Misconfiguration::RestoreInterrupted.into());
         }
-        state.managed = true;
         if is_owner && Identity::read(state.hard()).is_none() {
             let mut identity = state.identity();
             // A storage may come back empty under its old ID, so an empty one always becomes a new store.
@@ -58,25 +63,6 @@ impl Engine {
         for (node, address) in state.config.addresses.clone() {
             state.set_address(node, 0, &address);
         }
-        Ok(engine)
-    }
-
-    /// Creates a node without a cluster identity, as `legacy::Raft` needs it. [`Engine::new`] builds on it.
-    pub(crate) fn unmanaged(
-        config: Config,
-        recovered: Recovered,
-        boot: BootId,
-        seed: u64,
-        now: Time,
-    ) -> Result<Self, ConfigError> {
-        config.check()?;
-        let has_log = recovered.last > 0;
-        let mut state = State::new(config, recovered, boot, seed, now)?;
-        if state.config.format_version == 1 {
-            format_1::form_cluster(&mut state);
-        }
-        let consensus = Consensus::new(&mut state);
-        let parts = Parts::new(&state, has_log);
         Ok(Self { state, consensus, parts })
     }
 

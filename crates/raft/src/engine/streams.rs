@@ -174,9 +174,7 @@ impl Snapshots {
             (Task::Sweep(floor), Some(files)) => sweep(files, floor).or_else(|error| rewrite(floor, error)),
             (Task::Remove, Some(files)) => remove(files),
             (Task::BackUpState, _) => Ok(Some(done(Completion::BackedUp(true)))),
-            (Task::Heal(_) | Task::KeepState | Task::TryMigration | Task::NoteDataRead, _) | (_, None) => {
-                Ok(None)
-            }
+            (Task::Heal(_) | Task::KeepState | Task::TryMigration, _) | (_, None) => Ok(None),
         }
     }
 

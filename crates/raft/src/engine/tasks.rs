@@ -35,9 +35,6 @@ pub(crate) enum Task {
     BackUpState,
     /// Only `Node` gets it.
     TryMigration,
-    /// Tells the state machine's task that this program is recorded as having read the node's data. Only
-    /// `Node` gets it.
-    NoteDataRead,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -107,7 +107,7 @@ impl Transcoder {
         let mut dropped = Dropped::new(self.schema);
         let encoded = self.run(command, &mut dropped)?;
         match dropped.fields.first() {
-            Some(field) if self.schema.is_strict() => Err(format!("the type lacks the field `{field}`")),
+            Some(field) if self.schema.is_exact() => Err(format!("the type lacks the field `{field}`")),
             _ => Ok(encoded),
         }
     }

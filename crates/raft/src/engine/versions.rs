@@ -27,10 +27,6 @@ pub(super) struct Versions {
     tried_at: Time,
     /// The state's application version at the trial. That of a restored backup can be ahead of the cluster's.
     state_version: u32,
-    /// Identifies this program, if its schema is strict but not exact.
-    program: Option<u32>,
-    /// This program, until the identity records that it has read the node's data.
-    unrecorded_program: Option<u32>,
 }
 
 impl Versions {
@@ -43,10 +39,9 @@ impl Versions {
         }
     }
 
-    /// The same program on a node that has given up its log. The new store's identity has yet to record the
-    /// program.
+    /// The same program on a node that has given up its log.
     pub(super) fn without_log(self) -> Self {
-        Self { replaying: None, unrecorded_program: self.program, ..self }
+        Self { replaying: None, ..self }
     }
 
     /// Whether the state machine has yet to apply the log with which the node started.

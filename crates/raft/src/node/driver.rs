@@ -279,7 +279,6 @@ impl RaftHost {
             SnapshotTask(Task::KeepState) => self.queue_job(Job::BackUpContradicted(cx.core().lineage())),
             SnapshotTask(Task::BackUpState) => self.queue_job(Job::BackUpOverruled(cx.core().lineage())),
             SnapshotTask(Task::TryMigration) => self.queue_job(Job::TryMigration),
-            SnapshotTask(Task::NoteDataRead) => self.queue_job(Job::NoteDataRead),
             SnapshotTask(Task::Heal(step)) => {
                 if let HealStep::Suspend = step {
                     self.fail_calls(cx);
@@ -292,7 +291,6 @@ impl RaftHost {
 
     fn raft_output(&mut self, output: Output, cx: &mut Context<'_, Self>) {
         match output {
-            Output::Send { to, message } => self.links.send(to, message),
             Output::Persist(write) => {
                 // The storage's thread sends the acknowledgement only after its sync, so it still follows the
                 // durable write.

@@ -92,8 +92,7 @@ fn restart_alone(
     new_name: Option<ClusterId>,
     mut entries: Vec<Entry>,
 ) -> Result<EntryId, RecoveryError> {
-    let Identity { name, instance: joined, program, .. } =
-        Identity::read(&recovered.hard_state).unwrap_or_default();
+    let Identity { name, instance: joined, .. } = Identity::read(&recovered.hard_state).unwrap_or_default();
     let old = configuration(recovered.latest_membership().ok_or(RecoveryError::Empty)?)?;
     if let Some(new) = new_name {
         // An interrupted call may have written the identity alone.
@@ -122,7 +121,7 @@ fn restart_alone(
         Some(member) if new_name.is_none() => member.address.clone(),
         _ => String::new(),
     };
-    let owner = Identity { node, name: new_name.or(name), program, ..Identity::default() };
+    let owner = Identity { node, name: new_name.or(name), ..Identity::default() };
     let (hard, membership) = new_cluster(owner, address, recovered.store, id, lineage, old.revision)?;
     let truncate_from = entries.first().map(|entry| entry.id.index);
     entries.push(Entry { id, payload: EntryPayload::Membership(membership) });

@@ -18,7 +18,7 @@ pub use self::draws::Draws;
 #[cfg(feature = "driver")]
 pub(crate) use self::draws::random;
 use crate::types::entry::Membership;
-use crate::types::error::{ConfigError, SettingError, UnusableAddress};
+use crate::types::error::{SettingError, UnusableAddress};
 use crate::types::seed::Seed;
 
 /// A node's settings. The defaults suit a local network and disks that sync within milliseconds.
@@ -80,7 +80,8 @@ use crate::types::seed::Seed;
 ///
 /// `members` acts as [`Config::members`]. A config is saved with the fields that it sets instead:
 /// `bootstrap`, a list of IDs, and `addresses`, in the form of `members`. Saving fails if a voter in
-/// `bootstrap` has an opaque value.
+/// `bootstrap` has an opaque value. A saved config also has `bootstrap_requires_all`, which only release
+/// 0.1.5 acts on.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
@@ -91,7 +92,8 @@ pub struct Config {
     /// The service that the group belongs to, for logs and metrics.
     #[cfg_attr(not(feature = "driver"), allow(dead_code))]
     pub(crate) service: Option<String>,
-    /// The initial voters of a new cluster, usually set by [`Config::members`].
+    /// The initial voters of a new cluster, usually set by [`Config::members`]. The cluster forms only when
+    /// all of them are running.
     pub bootstrap: Option<Membership>,
     /// Addresses to pass to the transport, usually set by [`Config::members`]. An address set by a
     /// membership change takes precedence. At most 512 bytes each.
@@ -101,17 +103,14 @@ pub struct Config {
     pub seed: Option<Seed>,
     /// The first entry of [`Config::members`] that gave an ID a second address.
     pub(crate) repeated: Option<UnusableAddress>,
-    /// Whether the group is meant to outgrow `bootstrap`.
-    #[cfg_attr(not(feature = "driver"), allow(dead_code))]
+    /// Whether the group is meant to outgrow `bootstrap`. Its creator knows that it is new, so it forms
+    /// without `bootstrap_wait`.
     pub(crate) grows: bool,
     /// Whether the node holds a new group's first election without waiting for a timeout.
     pub(crate) campaigns_first: bool,
-    /// Whether a new cluster forms only when all initial members are running. Otherwise a majority of empty
-    /// nodes forms one after `bootstrap_wait`. Off by default; [`Config::members`] turns it on.
-    pub bootstrap_requires_all: bool,
-    /// How long an empty node listens for an existing cluster before it forms one without all initial
-    /// members, or as the only node in [`Config::members`]. Keep it above the transport's longest reconnect
-    /// delay. Default 2.5 s.
+    /// How long an empty node listens for an existing cluster before it forms one as the only node in
+    /// [`Config::members`], or reports the members that have not answered. Keep it above the transport's
+    /// longest reconnect delay. Default 2.5 s.
     pub bootstrap_wait: Duration,
     /// Whether the leader gives the vote back to a voter on a new disk once it has caught up. On by default.
     /// When off, promote it with [`Change::add_voter`](crate::types::membership::Change::add_voter).
@@ -305,7 +304,6 @@ impl Config {
             repeated: None,
             grows: false,
             campaigns_first: false,
-            bootstrap_requires_all: false,
             bootstrap_wait: Duration::from_millis(2500),
             promote_replaced_disks: true,
             change_timeout: Duration::from_secs(60),
@@ -362,6 +360,8 @@ impl Config {
     /// any other case the node resumes from its storage or waits to join. Editing the list never changes the
     /// membership of an existing cluster; use `Node::change_members`, and then update the list.
     ///
+    /// An address may be empty if the transport already knows it.
+    ///
     /// A list that gives one ID two addresses, or two IDs one address, fails [`check`](Config::check).
     ///
     /// This needs format 2. In format 1, start a node with a lost disk without a list.
@@ -389,7 +389,6 @@ impl Config {
         }
         let is_listed = self.addresses.contains_key(&self.node);
         self.bootstrap = is_listed.then(|| self.addresses.keys().copied().collect());
-        self.bootstrap_requires_all = true;
         self
     }
 
@@ -463,32 +462,6 @@ impl Config {
     /// [`SettingError`] gives the first invalid field, its range and its value.
     pub fn check(&self) -> Result<(), SettingError> {
         check::check(self).map_err(SettingError::from)
-    }
-
-    /// Lists the initial voters, for a transport that already knows their addresses. It has an effect only on
-    /// an empty storage, and may stay in the config for restarts and after a lost disk.
-    ///
-    /// Superseded by [`Config::seed()`] and [`Config::members`]. Unlike them, it lets a majority form the
-    /// cluster. So if most listed nodes are empty and reach no node with data, they form a second, empty
-    /// cluster. Set [`bootstrap_requires_all`](Config::bootstrap_requires_all) to rule that out.
-    ///
-    /// In format 1, which includes [`Raft`](crate::legacy::Raft), start a node with a lost disk without a list.
-    #[deprecated(since = "TBD", note = "use `seed` or `members`")]
-    pub fn bootstrap<N: Into<NodeId>>(mut self, voters: impl IntoIterator<Item = N>) -> Self {
-        self.bootstrap = Some(voters.into_iter().collect());
-        self
-    }
-
-    /// Checks the settings.
-    ///
-    /// Superseded by [`check`](Config::check), whose error has the rejected value.
-    ///
-    /// # Errors
-    ///
-    /// [`ConfigError`] names the first invalid field.
-    #[deprecated(since = "TBD", note = "use `check`")]
-    pub fn validate(&self) -> Result<(), ConfigError> {
-        Ok(self.check()?)
     }
 }
 

@@ -326,7 +326,7 @@ pub(crate) struct Hello {
     pub(crate) address: String,
     pub(crate) receiver_is_member: bool,
     pub(crate) bootstrap: Vec<NodeId>,
-    /// The sender voted for this node, which may have formed a cluster since.
+    /// The sender voted for this node, which may have formed a cluster since. Only release 0.1.5 acts on it.
     pub(crate) awaits: Option<NodeId>,
     pub(crate) joining: bool,
     pub(crate) has_leader: bool,

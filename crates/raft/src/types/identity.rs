@@ -55,18 +55,12 @@ pub(crate) struct Identity {
     pub(crate) lease_ms: u32,
     /// A restore has begun. Unless there is a log, it was interrupted.
     pub(crate) restored: bool,
-    /// The last program with a strict schema that has read the store's data at the cluster's version: 24
-    /// bits, zero if there is none, or `ANY_PROGRAM`.
-    pub(crate) program: u32,
     /// The named cluster ID under which the node has known a leader.
     pub(crate) name: Option<ClusterId>,
 }
 
 impl Identity {
-    /// The store has started empty under a strict schema, so it has only its cluster's data.
-    #[cfg(feature = "driver")]
-    pub(crate) const ANY_PROGRAM: u32 = 0xFF_FFFF;
-
+    /// Bits 8 to 31 of the flags are reserved: release 0.1.5 may have stored a hash of its program there.
     pub(crate) fn read(hard: &HardState) -> Option<Self> {
         let owner = hard.stores.get(&OWNER_KEY)?.get();
         let cluster = hard.stores.get(&CLUSTER_KEY).map_or(0, |value| value.get());
@@ -79,7 +73,6 @@ impl Identity {
             quarantined: cluster & 4 != 0,
             lease_ms: (cluster >> 32) as u32,
             restored: cluster & 8 != 0,
-            program: cluster as u32 >> 8,
             name: hard.stores.get(&NAME_KEY).map(|value| ClusterId::new(value.get() as u64)),
         })
     }
@@ -90,7 +83,6 @@ impl Identity {
             | u64::from(self.fenced) << 1
             | u64::from(self.quarantined) << 2
             | u64::from(self.restored) << 3
-            | u64::from(self.program) << 8
             | u64::from(self.lease_ms) << 32;
         hard.stores.insert(OWNER_KEY, pack(self.node.get(), self.salt));
         hard.stores.insert(CLUSTER_KEY, pack(Instance::encode(self.instance), flags));
@@ -134,3 +126,17 @@ impl Identity {
 const OWNER_KEY: NodeId = NodeId::new(u64::from_be_bytes(*b"\xffqrOWNER"));
 const CLUSTER_KEY: NodeId = NodeId::new(u64::from_be_bytes(*b"\xffqrCLUST"));
 const NAME_KEY: NodeId = NodeId::new(u64::from_be_bytes(*b"\xffqrCNAME"));
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hash_of_a_program_is_ignored() {
+        let identity = Identity { joining: true, lease_ms: 300, ..Identity::default() };
+        let mut hard = HardState::default();
+        identity.write(&mut hard);
+        hard.stores.entry(CLUSTER_KEY).and_modify(|flags| *flags = StoreId::new(flags.get() | 0xFFFF_FF00));
+        assert_eq!(Identity::read(&hard), Some(identity));
+    }
+}

@@ -280,12 +280,6 @@ pub trait Command: Send + Sized + 'static {
         Self::decode_slice(bytes)
     }
 
-    /// A hash of the type. Overridden by `Typed` only.
-    #[doc(hidden)]
-    fn type_layout() -> u64 {
-        0
-    }
-
     /// Describes the type, if its encoding has names. Overridden by `Typed` only.
     #[doc(hidden)]
     const SHAPES: Option<fn() -> Vec<Shape>> = None;

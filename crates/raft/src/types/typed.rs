@@ -59,10 +59,6 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Command for Typed<T> {
         decoded.map(Self).map_err(|error| CommandError(explain(&error, bytes)))
     }
 
-    fn type_layout() -> u64 {
-        SelfDescribing::layout::<T>(0)
-    }
-
     const SHAPES: Option<fn() -> Vec<Shape>> = Some(SelfDescribing::shapes::<T>);
 
     const TRANSCODE: Option<Transcode> = Some(transcode::<T>);

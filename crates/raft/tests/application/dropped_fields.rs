@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_raft::client::{Admin, ClientConfig, Server, Servers};
 use quorate_raft::error::StartError;
@@ -52,8 +51,8 @@ enum Mode {
 }
 
 program!(Named { entries: Map }, |it| &mut it.entries);
-program!(Strict { entries: Map }, |it| &mut it.entries, {
-    const SCHEMA: Schema = Schema::strict();
+program!(Exact { entries: Map }, |it| &mut it.entries, {
+    const SCHEMA: Schema = Schema::exact();
 });
 program!(Renamed { items: Map }, |it| &mut it.items);
 
@@ -131,14 +130,14 @@ async fn a_dropped_field_is_reported_and_its_snapshot_is_kept_as_a_backup() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_strict_program_drops_only_declared_fields() {
+async fn an_exact_program_drops_only_declared_fields() {
     program!(Undeclared { items: Map }, |it| &mut it.items, {
-        const SCHEMA: Schema = Schema::strict();
+        const SCHEMA: Schema = Schema::exact();
     });
     program!(Declared { items: Map }, |it| &mut it.items, {
-        const SCHEMA: Schema = Schema::strict().removed(&["entries"]);
+        const SCHEMA: Schema = Schema::exact().removed(&["entries"]);
     });
-    let mut group = filled::<Strict>(|_| {}).await;
+    let mut group = filled::<Exact>(|_| {}).await;
     assert_refused(deploy::<Undeclared>(&mut group, 3).await, "lacks the stored field `entries`");
     let backup = group[1].backup().await.unwrap();
     assert!(
@@ -161,18 +160,18 @@ async fn a_field_that_only_the_migration_reads_is_refused() {
         |it| &mut it.items,
         {
             const APPLICATION_VERSION: u32 = 1;
-            const SCHEMA: Schema = Schema::strict();
+            const SCHEMA: Schema = Schema::exact();
         }
     );
-    assert_refused(deploy::<Legacy>(&mut filled::<Strict>(|_| {}).await, 3).await, "`entries`");
+    assert_refused(deploy::<Legacy>(&mut filled::<Exact>(|_| {}).await, 3).await, "`entries`");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_canarys_snapshot_is_read_on_a_new_disk_and_after_a_forced_recovery() {
     program!(Old { #[serde(alias = "map")] entries: Map, #[serde(skip_serializing_if = "Option::is_none")] note: Option<u8> }, |it| &mut it.entries, {
-        const SCHEMA: Schema = Schema::strict();
+        const SCHEMA: Schema = Schema::exact();
     });
-    program!(Added { entries: Map, mode: Mode }, |it| &mut it.entries, {
+    program!(Added { entries: Map, #[serde(skip_serializing_if = "Option::is_none")] note: Option<u8>, mode: Mode }, |it| &mut it.entries, {
         const APPLICATION_VERSION: u32 = 1;
     });
     let mut group = filled::<Old>(|_| {}).await;
@@ -200,12 +199,13 @@ async fn a_retry_gets_no_response_that_has_lost_a_field() {
         ($name:ident, $field:ident) => {
             #[derive(Default, Debug, PartialEq, Serialize, Deserialize)]
             struct $name {
+                #[serde(skip_serializing_if = "Option::is_none")]
                 $field: Option<u64>,
             }
             impl SerdeStateMachine for $name {
                 type Command = u64;
                 type Response = Self;
-                const SCHEMA: Schema = Schema::strict();
+                const SCHEMA: Schema = Schema::exact();
                 fn apply(&mut self, number: u64, _: &ApplyContext) -> Self {
                     Self { $field: Some(number) }
                 }
@@ -223,13 +223,13 @@ async fn a_retry_gets_no_response_that_has_lost_a_field() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_strict_program_rolls_back_a_versioned_addition_but_no_rename() {
+async fn an_exact_program_rolls_back_a_versioned_addition_but_no_rename() {
     program!(Added { entries: Map, mode: Mode }, |it| &mut it.entries, {
         const APPLICATION_VERSION: u32 = 1;
-        const SCHEMA: Schema = Schema::strict();
+        const SCHEMA: Schema = Schema::exact();
     });
     program!(Unversioned { entries: Map, mode: Mode }, |it| &mut it.entries, {
-        const SCHEMA: Schema = Schema::strict();
+        const SCHEMA: Schema = Schema::exact();
     });
     program!(
         Aliased {
@@ -241,15 +241,15 @@ async fn a_strict_program_rolls_back_a_versioned_addition_but_no_rename() {
             const APPLICATION_VERSION: u32 = 1;
         }
     );
-    let mut group = filled::<Strict>(|_| {}).await;
+    let mut group = filled::<Exact>(|_| {}).await;
     try_out::<Added>(&mut group).await;
-    try_out::<Strict>(&mut group).await;
+    try_out::<Exact>(&mut group).await;
     try_out::<Aliased>(&mut group).await;
-    assert_refused(deploy::<Strict>(&mut group, 3).await, "`items`");
+    assert_refused(deploy::<Exact>(&mut group, 3).await, "has removed or renamed `entries`");
 
-    let mut group = filled::<Strict>(|_| {}).await;
+    let mut group = filled::<Exact>(|_| {}).await;
     try_out::<Unversioned>(&mut group).await;
-    assert_refused(deploy::<Strict>(&mut group, 3).await, "`mode`");
+    assert_refused(deploy::<Exact>(&mut group, 3).await, "`mode`");
 }
 
 #[tokio::test(start_paused = true)]
@@ -266,13 +266,13 @@ async fn a_field_of_a_logged_command_is_not_dropped_silently() {
     }
     #[derive(Default, Serialize, Deserialize)]
     #[serde(bound = "")]
-    struct Sink<C, const IS_STRICT: bool>(std::marker::PhantomData<fn(C)>);
-    impl<C: Serialize + serde::de::DeserializeOwned + Send + 'static, const IS_STRICT: bool> SerdeStateMachine
-        for Sink<C, IS_STRICT>
+    struct Sink<C, const IS_EXACT: bool>(std::marker::PhantomData<fn(C)>);
+    impl<C: Serialize + serde::de::DeserializeOwned + Send + 'static, const IS_EXACT: bool> SerdeStateMachine
+        for Sink<C, IS_EXACT>
     {
         type Command = C;
         type Response = ();
-        const SCHEMA: Schema = if IS_STRICT { Schema::strict() } else { Schema::lenient() };
+        const SCHEMA: Schema = if IS_EXACT { Schema::exact() } else { Schema::lenient() };
         fn apply(&mut self, _: C, _: &ApplyContext) {}
     }
     let mut group = Group::new(|_| {}, |_| Sink::<Add, false>::default()).await;
@@ -282,6 +282,7 @@ async fn a_field_of_a_logged_command_is_not_dropped_silently() {
     assert!(reason.contains("entry") && reason.contains("`amount`"), "{reason}");
     let lenient = deploy::<Sink<Increase, false>>(&mut group, 3).await.unwrap();
     let mut events = lenient.events();
+    pass(2).await;
     group[1].propose(Add { amount: 5 }).await.unwrap();
     pass(2).await;
     let reports = drain(&mut events).into_iter().filter(|event| matches!(event, Event::FieldsDropped { .. }));
@@ -354,14 +355,10 @@ async fn a_new_disk_refuses_what_the_old_disk_refuses() {
         assert_refused(deploy::<New>(&mut group, 3).await, "`entries`");
     }
     // The old field's value does not fit the new field, so the change does not look like a rename.
-    program!(StrictList { list: Vec<String>, #[serde(skip)] map: Map }, |it| &mut it.map, {
-        const SCHEMA: Schema = Schema::strict();
-    });
     program!(ExactList { list: Vec<String>, #[serde(skip)] map: Map }, |it| &mut it.map, {
         const SCHEMA: Schema = Schema::exact();
     });
-    replace_host::<Strict, StrictList>().await;
-    replace_host::<Strict, ExactList>().await;
+    replace_host::<Exact, ExactList>().await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -370,7 +367,7 @@ async fn a_rollback_tells_a_skipped_field_from_a_renamed_one() {
         7
     }
     program!(Old { entries: Map, #[serde(skip_serializing_if = "Option::is_none")] limit: Option<u64> }, |it| &mut it.entries, {
-        const SCHEMA: Schema = Schema::strict();
+        const SCHEMA: Schema = Schema::exact();
     });
     program!(
         Added { entries: Map, #[serde(skip_serializing_if = "Option::is_none")] limit: Option<u64>, #[serde(default = "seven")] retries: u64 },
@@ -394,7 +391,7 @@ async fn a_rollback_tells_a_skipped_field_from_a_renamed_one() {
     try_out::<Added>(&mut group).await;
     try_out::<Old>(&mut group).await;
     try_out::<Aliased>(&mut group).await;
-    assert_refused(deploy::<Old>(&mut group, 3).await, "`retries`");
+    assert_refused(deploy::<Old>(&mut group, 3).await, "has removed or renamed `limit`");
 }
 
 #[tokio::test(start_paused = true)]
@@ -473,9 +470,9 @@ async fn a_field_is_removed_in_two_steps_that_can_each_be_rolled_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_strict_follower_on_its_own_disk_still_catches_up_from_an_unversioned_addition() {
+async fn a_follower_on_its_own_disk_refuses_an_unversioned_addition() {
     program!(Added { entries: Map, mode: Mode }, |it| &mut it.entries);
-    let mut group = filled::<Strict>(|config| config.snapshot_keep_entries = 0).await;
+    let mut group = filled::<Exact>(|config| config.snapshot_keep_entries = 0).await;
     let canary = deploy::<Added>(&mut group, 3).await.unwrap();
     pass(2).await;
     canary.transfer_leadership(3).await.unwrap();
@@ -483,38 +480,6 @@ async fn a_strict_follower_on_its_own_disk_still_catches_up_from_an_unversioned_
     pass(120).await;
     canary.propose_batch((50..100).map(|key| key.to_string())).await;
     canary.snapshot().await.unwrap();
-    let follower = deploy::<Strict>(&mut group, 2).await.unwrap();
-    pass(20).await;
-    assert_eq!(follower.read(|it| it.entries.len()).await, Ok(100));
-    assert_eq!(follower.dropped_fields(), ["mode"]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_strict_follower_that_has_replaced_its_log_still_catches_up_from_an_unversioned_addition() {
-    program!(Added { entries: Map, mode: Mode }, |it| &mut it.entries);
-    let mut group = filled::<Strict>(|config| {
-        config.snapshot_keep_entries = 0;
-        config.scrub_interval = Some(Duration::from_secs(2));
-    })
-    .await;
-    // The log fails while the node runs, after the program has been recorded as a reader of the node's data.
-    group.heals = true;
-    let healed = deploy::<Strict>(&mut group, 2).await.unwrap();
-    pass(2).await;
-    assert!(group.disks[&2].flip_bit("store", 100));
-    pass(30).await;
-    assert!(group.disks[&2].names().iter().any(|name| name.contains(".damaged-")));
-    assert!(healed.status().voter && healed.health().is_ok());
-    healed.shutdown().await;
-
-    let canary = deploy::<Added>(&mut group, 3).await.unwrap();
-    pass(5).await;
-    canary.transfer_leadership(3).await.unwrap();
-    pass(120).await;
-    canary.propose_batch((50..100).map(|key| key.to_string())).await;
-    canary.snapshot().await.unwrap();
-    let follower = deploy::<Strict>(&mut group, 2).await.unwrap();
-    pass(20).await;
-    assert_eq!(follower.read(|it| it.entries.len()).await, Ok(100));
-    assert_eq!(follower.dropped_fields(), ["mode"]);
+    let reason = soon(deploy::<Exact>(&mut group, 2).await.unwrap().stopped()).await.to_string();
+    assert!(reason.contains("lacks the stored field `mode`"), "{reason}");
 }

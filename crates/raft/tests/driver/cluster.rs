@@ -86,7 +86,7 @@ impl MemoryGroup {
     pub(crate) async fn start(&mut self, id: u64) -> Result<(), StartError> {
         self.boots += 1;
         let size = self.disks.len() as u64;
-        let mut config = Config::new(id).bootstrap(1..=size);
+        let mut config = Config::new(id).members((1..=size).map(|id| (id, "")));
         (self.tune)(&mut config);
         let draws = Draws { boot: BootId::new(self.boots), seed: self.boots };
         let (disk, links) = (self.disks[id as usize - 1].clone(), Arc::new(self.hub.links(id)));
@@ -147,4 +147,11 @@ pub(crate) fn command(text: impl Into<String>) -> Bytes {
 /// Awaits a future, with a timeout on the paused clock.
 pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
     timeout(Duration::from_secs(30), future).await.expect("an answer within thirty seconds")
+}
+
+/// The config of a cluster's only member, which forms it at once.
+pub(crate) fn config_alone(id: u64) -> Config {
+    let mut config = Config::new(id).members([(id, "")]);
+    config.bootstrap_wait = Duration::ZERO;
+    config
 }

@@ -34,7 +34,8 @@ async fn a_follower_acknowledges_after_its_sync_and_at_once() {
     let (hub, mut nodes) = (MemoryHub::new(), Vec::new());
     for id in 1..=2u64 {
         let ((disk, seen), links) = (Slow::new(Memory::new(u128::from(id))), Arc::new(hub.links(id)));
-        let (config, draws) = (Config::new(id).bootstrap([1, 2]), Draws { boot: BootId::new(id), seed: id });
+        let (config, draws) =
+            (Config::new(id).members([(1, ""), (2, "")]), Draws { boot: BootId::new(id), seed: id });
         let node = Node::start_with(config, disk, Journal::default(), links, draws).await.unwrap();
         nodes.push((node, seen));
     }

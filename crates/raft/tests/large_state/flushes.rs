@@ -13,6 +13,8 @@ use quorate_transport::MemoryNetwork;
 use quorate_transport::faulty::{Cut, Faults, Faulty};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
+use crate::driver::cluster::config_alone;
+
 /// The count and the checkpoint that would survive a crash.
 type Stored = Arc<Mutex<Option<(u64, Checkpoint)>>>;
 
@@ -90,7 +92,7 @@ async fn launch(
     stored: Stored,
     tune: fn(&mut Config),
 ) -> (Node<OnDisk<Counter>>, UnboundedReceiver<Finish>) {
-    let mut config = Config::new(1).bootstrap([1]);
+    let mut config = config_alone(1);
     tune(&mut config);
     let (flushes, started) = unbounded_channel();
     let count = stored.lock().unwrap().as_ref().map_or(0, |(count, _)| *count);
@@ -200,7 +202,7 @@ async fn a_snapshot_from_the_leader_waits_for_a_flush() {
     let network = MemoryNetwork::new(1.into());
     let mut members = Vec::new();
     for id in 1..=3_u64 {
-        let mut config = Config::new(id).bootstrap([1, 2, 3]);
+        let mut config = Config::new(id).members([(1, ""), (2, ""), (3, "")]);
         often(&mut config);
         let (flushes, started) = unbounded_channel();
         let stored = Stored::default();

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use quorate_raft::state_machine::{Bytes, Checkpoint, DiskStateMachine, OnDisk, SnapshotWriter};
 use quorate_raft::storage::Memory;
-use quorate_raft::{ApplyContext, Config, Node};
+use quorate_raft::{ApplyContext, Node};
 use quorate_transport::MemoryNetwork;
+
+use crate::driver::cluster::config_alone;
 
 /// A read ends only once a second read has begun.
 #[derive(Default)]
@@ -61,7 +63,7 @@ impl DiskStateMachine for ColdStore {
 async fn waiting_reads_run_at_the_same_time_and_can_use_the_runtime() {
     let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
     let store = OnDisk::new(ColdStore::default());
-    let node = Node::start(Config::new(1).bootstrap([1]), Memory::new(1), store, transport).await.unwrap();
+    let node = Node::start(config_alone(1), Memory::new(1), store, transport).await.unwrap();
     node.propose(Bytes::new()).await.unwrap();
     let read = || {
         node.local(|store| {

@@ -13,6 +13,7 @@ use quorate_raft::{ApplyContext, Config, Log, Node};
 use quorate_wal::SimulatedDisk;
 use tokio::time::sleep;
 
+use crate::driver::cluster::config_alone;
 use crate::group::Group;
 
 /// Counts its commands and its restores. It stores nothing.
@@ -144,7 +145,7 @@ async fn the_files_of_a_log_shrink_after_a_burst_while_writes_go_on() {
     // On a simulated disk, only a log that heals does background work.
     let log = Log::with_disk_healing(disk.clone(), quorate_wal::Config::default()).unwrap();
     let log = log.with_growing_segments().unwrap();
-    let mut config = Config::new(1).bootstrap([1]);
+    let mut config = config_alone(1);
     // The log grows to 64 MiB, as it does in a burst that outruns the database's flushes.
     config.snapshot_keep_bytes = Some(4 << 20);
     let links = Arc::new(MemoryHub::new().links(1));

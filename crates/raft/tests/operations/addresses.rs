@@ -11,6 +11,7 @@ use quorate_raft::{Config, Node};
 use quorate_transport::{MemoryNetwork, Transport};
 
 use super::tcp::{Slow, bind, quick, start};
+use crate::driver::cluster::config_alone;
 
 fn entry(error: &UnusableAddress) -> (u64, &str) {
     (error.node.get(), &error.address)
@@ -50,7 +51,7 @@ async fn a_group_may_use_the_addresses_of_another() {
     let (endpoint, peer) = (bind(1).await, bind(2).await);
     let (groups, mut nodes) = (TransportGroups::new(endpoint).unwrap(), Vec::new());
     for (group, address) in [(0, peer.local_addr()), (1, "")] {
-        let mut config = quick(Config::new(1).bootstrap([1]));
+        let mut config = quick(config_alone(1));
         config.group = group;
         let (links, draws) = (Arc::new(groups.links(group)), Draws::random().unwrap());
         let node = Node::start_with(config, Memory::new(1), Slow, links, draws).await.unwrap();

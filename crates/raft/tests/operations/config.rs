@@ -55,7 +55,7 @@ async fn addresses_reach_the_transport_on_change_by_snapshot_and_at_restart() {
 async fn addresses_set_by_the_application_are_kept() {
     // Opaque member values that look like addresses, and addresses that the transport rejects.
     let opaque = |id| {
-        let mut config = Config::new(id).bootstrap([1, 2]);
+        let mut config = Config::new(id).members([(1, ""), (2, "")]);
         let values = config.bootstrap.iter_mut().flat_map(|members| members.voters.values_mut());
         values.for_each(|value| *value = "memory:clients".into());
         config
@@ -78,14 +78,15 @@ async fn addresses_set_by_the_application_are_kept() {
 fn an_invalid_setting_is_reported_with_its_value() {
     let mut slow = Config::new(1);
     slow.heartbeat_interval = Duration::from_millis(200);
+    let mut unlisted = Config::new(4);
+    unlisted.bootstrap = Some([1u64, 2].into_iter().collect());
     for (config, expected) in [
         (slow, "a third of election_timeout_min, but is 200ms (election_timeout_min is 300ms)"),
-        (Config::new(4).bootstrap([1, 2]), "must include this node, but is [1, 2] on node 4"),
+        (unlisted, "must include this node, but is [1, 2] on node 4"),
         (Config::new(1).members([(1, "a:1"), (2, "a:1")]), r#"but is "a:1" for nodes 1 and 2"#),
         (Config::new(1).members([(1, "a\n:1")]), r#"but is "a\n:1" for node 1"#),
     ] {
         let error = config.check().unwrap_err();
         assert!(error.to_string().ends_with(expected), "{error}");
-        assert_eq!(config.validate(), Err(error.into()));
     }
 }

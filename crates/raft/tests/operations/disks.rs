@@ -5,6 +5,7 @@ use quorate_raft::storage::{Memory, Storage, Write};
 use quorate_raft::{Config, ProposeError};
 
 use super::fleet::{Fleet, command, listed, pass, soon, three};
+use crate::driver::cluster::config_alone;
 
 fn format_1(id: u64) -> Config {
     let mut config = three(id);
@@ -39,7 +40,7 @@ async fn a_wiped_node_and_a_stale_one_elect_no_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn an_edited_list_starts_no_second_cluster() {
-    let mut fleet = Fleet::new(0, |id| Config::new(id).bootstrap([1]));
+    let mut fleet = Fleet::new(0, |id| Config::new(id).members([(1, "")]));
     fleet.start([1]).await;
     fleet.write(1).await;
     fleet.kill(1);
@@ -72,12 +73,15 @@ async fn a_directory_of_another_cluster_is_left_untouched() {
 
 #[tokio::test(start_paused = true)]
 async fn a_single_node_stops_when_another_cluster_claims_it() {
-    let mut fleet = Fleet::new(0, |id| if id == 1 { Config::new(1).bootstrap([1]) } else { three(id) });
-    fleet.start([1]).await;
-    fleet.write(1).await;
-    fleet.kill(1);
-    fleet.start([2, 3]).await;
+    let mut single = Fleet::new(1, config_alone);
+    single.start([1]).await;
+    single.write(1).await;
+    let mut fleet = Fleet::formed(0, three).await;
+    fleet.wipe(1);
+    pass(3).await;
     fleet.write(2).await;
+    fleet.disks.insert(1, single.wipe(1));
+    fleet.config = config_alone;
     fleet.start([1]).await;
     let reason = soon(fleet[1].stopped()).await;
     assert!(matches!(reason, StopReason::Misconfigured(Misconfiguration::ForeignCluster { .. })));
@@ -90,18 +94,29 @@ async fn a_single_node_stops_when_another_cluster_claims_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_majority_bootstraps_and_the_late_member_gets_its_vote() {
-    let mut fleet = Fleet::new(0, three);
-    fleet.start([1, 2]).await;
-    fleet.write(1).await;
-    fleet.start([3]).await;
-    fleet.until_voter(3).await;
-    fleet.all_hold(1).await;
+async fn a_cluster_forms_only_with_all_initial_members() {
+    fn without_addresses(id: u64) -> Config {
+        let mut config = Config::new(id);
+        config.bootstrap = Some([1u64, 2, 3].into_iter().collect());
+        config
+    }
+    for config in [listed, without_addresses] {
+        let mut fleet = Fleet::new(0, config);
+        fleet.start([1, 2]).await;
+        pass(30).await;
+        assert!(fleet.has_no_leader());
+        assert!(matches!(problem(&fleet, 1).await, Misconfiguration::InitialMembersMissing { .. }));
+        fleet.start([3]).await;
+        pass(3).await;
+        fleet.write(1).await;
+        fleet.all_hold(1).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn different_lists_form_no_cluster() {
-    let mut fleet = Fleet::new(0, |id| if id == 3 { Config::new(3).bootstrap([2, 3]) } else { three(id) });
+    let mut fleet =
+        Fleet::new(0, |id| if id == 3 { Config::new(3).members([(2, ""), (3, "")]) } else { three(id) });
     fleet.start([1, 2, 3]).await;
     assert!(matches!(problem(&fleet, 2).await, Misconfiguration::BootstrapMismatch { .. }));
     assert!(fleet.has_no_leader());

@@ -30,7 +30,7 @@ pub(super) struct Fleet {
 }
 
 pub(super) fn three(id: u64) -> Config {
-    if id <= 3 { Config::new(id).bootstrap([1, 2, 3]) } else { Config::new(id) }
+    if id <= 3 { Config::new(id).members([(1, ""), (2, ""), (3, "")]) } else { Config::new(id) }
 }
 
 pub(super) fn listed(id: u64) -> Config {

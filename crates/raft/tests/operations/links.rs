@@ -7,6 +7,7 @@ use quorate_raft::state_machine::Bytes;
 use quorate_transport::faulty::{Faults, LinkQueue};
 
 use super::fleet::{Fleet, pass, three};
+use crate::driver::cluster::config_alone;
 
 fn compacting(id: u64) -> Config {
     let mut config = three(id);
@@ -136,7 +137,7 @@ async fn a_command_that_bincode_would_not_decode_is_refused_before_format_2_1() 
         }
     }
     let transport = std::sync::Arc::new(Fleet::new(0, three).network.join(1.into()));
-    let mut config = Config::new(1).bootstrap([1]);
+    let mut config = config_alone(1);
     config.format_revision = 0;
     let node = Node::start(config, Memory::new(1), Echo, transport).await.unwrap();
     for put in [Put { ttl: None, value: None }, Put { ttl: Some(3), value: Some(Untagged::Number(1)) }] {

@@ -12,6 +12,7 @@ use quorate_raft::{Config, Node};
 use quorate_transport::{ClusterId, MemoryNetwork};
 
 use super::fleet::{Fleet, Journal, pass, three};
+use crate::driver::cluster::config_alone;
 
 fn named(name: &str) -> ClusterId {
     ClusterId::from_name(name).unwrap()
@@ -56,7 +57,7 @@ async fn a_named_node_can_go_back_to_adopting_that_name_only() {
     let steps =
         [adopting(name), Endpoint::builder(name, 1.into()), adopting(name), adopting(named("staging"))];
     for (step, builder) in steps.into_iter().enumerate() {
-        let (config, endpoint) = (Config::new(1).bootstrap([1]), builder.bind("127.0.0.1:0").await.unwrap());
+        let (config, endpoint) = (config_alone(1), builder.bind("127.0.0.1:0").await.unwrap());
         match Node::start(config, disk.clone(), Journal::default(), Arc::new(endpoint)).await {
             Ok(node) if step < 3 => {
                 node.read(|_| ()).await.unwrap();

@@ -51,7 +51,7 @@ async fn each_may_stop_until_another_has_also_in_a_sleeping_group() {
 
 #[tokio::test(start_paused = true)]
 async fn of_all_that_ask_at_once_only_a_minority_stops() {
-    let five = |id| Config::new(id).bootstrap(1..=5);
+    let five = |id| Config::new(id).members((1..=5).map(|id| (id, "")));
     for (seed, (size, config)) in (0..8).zip([(3, three as fn(_) -> _), (5, five)].into_iter().cycle()) {
         let mut fleet = Fleet::new(seed, config);
         fleet.start(1..=size).await;

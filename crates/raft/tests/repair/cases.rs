@@ -7,6 +7,7 @@ use tokio::time::sleep;
 use super::list::{DATABASE, List};
 use super::steps::*;
 use super::{Hosts, SECOND, disk, failure, kill, nodes, until};
+use crate::driver::cluster::config_alone;
 
 #[test]
 fn a_leader_writes_a_new_snapshot_when_its_own_is_corrupt() {
@@ -305,7 +306,7 @@ async fn a_plain_log_marks_its_end_when_idle_and_retires_a_segment_that_its_scru
     let (directory, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let start = async || {
         let transport = std::sync::Arc::new(quorate_transport::MemoryNetwork::new(1.into()).join(1.into()));
-        let (config, log) = (quorate_raft::Config::new(1).bootstrap([1]), Log::open(&directory).unwrap());
+        let (config, log) = (config_alone(1), Log::open(&directory).unwrap());
         Node::start(config, log, List::new(None), transport).await.unwrap()
     };
     let node = start().await;

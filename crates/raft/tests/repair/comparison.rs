@@ -75,7 +75,7 @@ impl Group {
         self.seed += 1;
         self.network.crash(id.into());
         let disk = self.members.remove(&id).map_or(Memory::new(u128::from(id)), |(.., disk)| disk.crash());
-        let mut config = Config::new(id).bootstrap(1..=5);
+        let mut config = Config::new(id).members((1..=5).map(|id| (id, "")));
         (config.quarantine, config.apply_on_thread, config.snapshot_on_thread) =
             (true, counter.1.is_some(), false);
         config.snapshot_keep_entries = 0;

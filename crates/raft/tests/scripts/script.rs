@@ -9,26 +9,20 @@ use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, Time};
 use quorate_raft::Config;
 use quorate_raft::engine::{
-    Committed, EngineInput, EngineOutput, Envelope, Input, Output, ProposalId, ReadId,
+    Committed, Engine, EngineInput, EngineOutput, Envelope, Input, Output, ProposalId, ReadId, Snapshots,
 };
 use quorate_raft::status::Event;
-use quorate_raft::storage::{Entry, EntryPayload, Memory, Snapshot, Storage, Write, WriteId};
+use quorate_raft::storage::{Entry, EntryPayload, Memory, Storage, Write, WriteId};
 use quorate_raft::wire::Payload;
 
-use super::any_core::{AnyCore, Kind};
-
-/// Runs a script on both kinds of node.
-pub(crate) fn run(name: &str) {
-    compare(Kind::Engine, &format!("tests/scripts/{name}.txt"));
-    compare(Kind::Legacy, &format!("tests/scripts/legacy/{name}.txt"));
-}
+use crate::engines;
 
 /// Runs a script and compares its output with the recorded one.
-fn compare(kind: Kind, file: &str) {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(file);
+pub(crate) fn run(name: &str) {
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/scripts/{name}.txt"));
     let expected =
         std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    let actual = replay(kind, &expected);
+    let actual = replay(&expected);
     if std::env::var_os("QUORATE_ACCEPT").is_some() {
         std::fs::write(&path, actual).expect("a script can be written");
         return;
@@ -40,8 +34,8 @@ fn compare(kind: Kind, file: &str) {
 }
 
 /// Returns the script with each command's current output.
-fn replay(kind: Kind, script: &str) -> String {
-    let mut cluster = ScriptRunner { kind, ..ScriptRunner::default() };
+fn replay(script: &str) -> String {
+    let mut cluster = ScriptRunner::default();
     let mut text = String::new();
     let mut in_output = false;
     for line in script.lines() {
@@ -72,7 +66,6 @@ fn replay(kind: Kind, script: &str) -> String {
 
 #[derive(Default)]
 struct ScriptRunner {
-    kind: Kind,
     nodes: BTreeMap<NodeId, Node>,
     mail: VecDeque<(NodeId, NodeId, Envelope)>,
     /// Control messages, which are delivered as soon as their sender has no more outputs.
@@ -89,7 +82,8 @@ struct ScriptRunner {
 }
 
 struct Node {
-    raft: Option<AnyCore>,
+    raft: Option<Engine>,
+    snapshots: Option<Snapshots>,
     storage: Memory,
     newest: Option<WriteId>,
     machine: Vec<u8>,
@@ -154,7 +148,7 @@ impl ScriptRunner {
         self.options = options.map(|(key, value)| (key.into(), value.into())).collect();
         for id in 1..=count {
             let storage = Memory::new(u128::from(id));
-            let node = Node { raft: None, storage, newest: None, machine: Vec::new() };
+            let node = Node { raft: None, snapshots: None, storage, newest: None, machine: Vec::new() };
             self.nodes.insert(NodeId::new(id), node);
         }
         for id in 1..=count {
@@ -165,13 +159,15 @@ impl ScriptRunner {
     fn start(&mut self, id: NodeId, founds: bool) {
         let mut config = options(id, &self.options);
         if founds {
-            config = config.bootstrap(self.nodes.keys().copied());
+            config = config.members(self.nodes.keys().map(|id| (*id, "")));
         }
         self.boots += 1;
         let boot = BootId::new(self.boots);
         let node = self.nodes.get_mut(&id).expect("a node");
         let recovered = node.storage.recover().expect("a memory recovers");
-        node.raft = Some(AnyCore::new(self.kind, config, recovered, boot, self.now));
+        let (engine, snapshots) = engines::start(config, recovered, boot, self.now);
+        node.raft = Some(engine);
+        node.snapshots = Some(snapshots);
         self.drain(id);
     }
 
@@ -277,6 +273,13 @@ impl ScriptRunner {
                         self.input(id, answer);
                     }
                 }
+                EngineOutput::Snapshot(task) => {
+                    let Node { snapshots, storage, .. } = self.nodes.get_mut(&id).expect("a node");
+                    let done = snapshots.as_ref().expect("the node runs").run(task, storage);
+                    if let Some(answer) = done.expect("a memory is read") {
+                        self.input(id, answer);
+                    }
+                }
                 other => panic!("n{id} has an output that no script expects: {other:?}"),
             }
         }
@@ -298,16 +301,14 @@ impl ScriptRunner {
     }
 
     fn output(&mut self, id: NodeId, output: Output) -> Option<Input> {
-        let kind = self.kind;
         let node = self.nodes.get_mut(&id).expect("a node");
         let log = &mut self.log;
         let mut say = |text: String| {
             let _ = writeln!(log, "n{id} {text}");
         };
         match output {
-            Output::Send { .. } => unreachable!("a message comes in an envelope"),
             Output::Persist(write) => {
-                say(format!("writes {}", outline(kind, &write)));
+                say(format!("writes {}", outline(&write)));
                 node.storage.write(&write).expect("a memory takes writes");
                 node.newest = Some(write.id);
             }
@@ -316,12 +317,8 @@ impl ScriptRunner {
                 say(format!("loads {}..{}", request.from, request.to));
                 return Some(Input::Loaded { request, entries: entries.expect("a memory is read") });
             }
-            Output::LoadSnapshot { to, offset, max_bytes } => {
-                say(format!("loads the snapshot for n{to} from byte {offset}"));
-                let Snapshot { meta, data } = node.storage.snapshot().expect("a memory is read")?;
-                let (start, total) = ((offset as usize).min(data.len()), data.len() as u64);
-                let data = data.slice(start..data.len().min(start + max_bytes));
-                return Some(Input::SnapshotLoaded { to, meta, total, offset, data });
+            Output::LoadSnapshot { .. } => {
+                unreachable!("an engine with a state machine sends a task instead")
             }
             Output::Apply(batch) => {
                 for committed in &batch {
@@ -356,6 +353,7 @@ impl ScriptRunner {
                 continue;
             };
             let status = raft.status();
+            assert!(status.commit == 0 || engines::is_in_current_format(raft), "{status:?}");
             let leader = status.leader.map_or("none".into(), |leader| format!("n{leader}"));
             let _ = writeln!(
                 self.log,
@@ -426,17 +424,11 @@ fn tell(event: &Event) -> String {
     }
 }
 
-fn outline(kind: Kind, write: &Write) -> String {
+fn outline(write: &Write) -> String {
     let mut parts = Vec::new();
     if let Some(hard) = &write.hard_state {
         let vote = hard.vote.map_or("nobody".into(), |vote| format!("n{vote}"));
-        let mut part = format!("term {} vote {vote}", hard.term);
-        // Format 1 records the voters' stores here, and format 2 in the log.
-        if kind == Kind::Legacy {
-            let known: Vec<_> = hard.stores.keys().map(|node| format!("n{node}")).collect();
-            let _ = write!(part, " knowing [{}]", known.join(" "));
-        }
-        parts.push(part);
+        parts.push(format!("term {} vote {vote}", hard.term));
     }
     parts.extend(write.snapshot.as_ref().map(|snapshot| format!("snapshot {}", snapshot.meta.last)));
     parts.extend(write.restart_after.map(|after| format!("restart after {after}")));

@@ -181,8 +181,4 @@ impl<T: Stored> Command for Entry<T> {
 
     const SHAPES: Option<fn() -> Vec<Shape>> = Typed::<T::Command>::SHAPES;
     const TRANSCODE: Option<Transcode> = Typed::<T::Command>::TRANSCODE;
-
-    fn type_layout() -> u64 {
-        Typed::<T::Command>::type_layout()
-    }
 }

@@ -296,8 +296,7 @@ impl<S: Shard> Range<S> {
         if S::SCHEMA.is_exact() {
             return dropped.check().map(|()| contents);
         }
-        let is_upgrade = S::APPLICATION_VERSION > self.application_version;
-        if is_upgrade { dropped } else { dropped.allowing_additions() }.enforce::<S>().map(|()| contents)
+        dropped.enforce::<S>().map(|()| contents)
     }
 
     /// A state that does not survive its encoding stays where it is.
@@ -370,16 +369,16 @@ mod tests {
 
     #[derive(Default, Serialize, Deserialize)]
     #[serde(default)]
-    struct Strict {
+    struct Exact {
         total: u64,
     }
 
-    impl Shard for Strict {
+    impl Shard for Exact {
         type Command = ();
         type Response = ();
         type Query = ();
         type Answer = ();
-        const SCHEMA: Schema = Schema::strict();
+        const SCHEMA: Schema = Schema::exact();
         fn apply(&mut self, _: &[u8], (): (), _: &Context<'_>) {}
         fn query(&self, _: &[u8], (): (), _: &Context<'_>) {}
         fn split(&mut self, _: &[u8]) -> Self {
@@ -392,13 +391,28 @@ mod tests {
     }
 
     #[test]
-    fn a_strict_range_adopts_a_newer_programs_addition_but_no_rename() {
-        let adopt = |state| {
-            let mut contents = serde_json::to_value(Contents::<Strict>::default()).unwrap();
-            contents["state"] = state;
-            Range::<Strict>::default().decode_adopted(&encode(&contents).unwrap()).map(|it| it.state.total)
-        };
-        assert_eq!(adopt(serde_json::json!({ "total": 7, "mode": "new" })), Ok(7));
-        assert!(adopt(serde_json::json!({ "sum": 7 })).is_err());
+    fn an_exact_range_adopts_no_unversioned_addition_and_no_rename() {
+        #[derive(Serialize)]
+        struct Stored<T> {
+            state: T,
+            sessions: Sessions,
+            time: Duration,
+        }
+        #[derive(Serialize)]
+        struct Added {
+            total: u64,
+            mode: u8,
+        }
+        #[derive(Serialize)]
+        struct Renamed {
+            sum: u64,
+        }
+        fn adopt(state: impl Serialize) -> Result<u64, String> {
+            let stored = Stored { state, sessions: Sessions::default(), time: Duration::ZERO };
+            Range::<Exact>::default().decode_adopted(&encode(&stored).unwrap()).map(|it| it.state.total)
+        }
+        assert_eq!(adopt(Exact { total: 7 }), Ok(7));
+        assert!(adopt(Added { total: 7, mode: 0 }).unwrap_err().contains("`mode`"));
+        assert!(adopt(Renamed { sum: 7 }).unwrap_err().contains("`sum`"));
     }
 }

@@ -47,7 +47,7 @@ impl Program for Rafts {
 
     async fn start(&self, boot: Boot) -> Result<Node<Last>, String> {
         let disk = self.0.lock().unwrap()[&boot.node].clone();
-        let mut config = Config::new(boot.node).bootstrap(boot.nodes.iter().copied());
+        let mut config = Config::new(boot.node).members(boot.nodes.iter().map(|id| (*id, "")));
         config.snapshot_after_bytes = 2_000;
         config.snapshot_keep_entries = 5;
         Node::start(config, disk, Last::default(), boot.transport).await.map_err(|error| error.to_string())

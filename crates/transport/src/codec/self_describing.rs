@@ -135,7 +135,7 @@ impl SelfDescribing {
     ///
     /// # Errors
     ///
-    /// As for `decode_stored`. Under an exact or strict schema, [`CodecError::Decode`] names the fields.
+    /// As for `decode_stored`. Under an exact schema, [`CodecError::Decode`] names the fields.
     pub fn decode_checked<T: Serialize + DeserializeOwned>(
         &self,
         bytes: &[u8],

@@ -9,18 +9,19 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// The fields that a strict schema names.
+/// The fields that a lenient schema reports. An exact schema refuses each of them.
 fn lost<T: Serialize + DeserializeOwned>(
     value: &impl Serialize,
     removed: &'static [&'static str],
 ) -> Vec<String> {
-    let Err(error) = CODEC.decode_checked::<T>(&encode(value), Schema::strict().removed(removed)) else {
-        return Vec::new();
-    };
-    assert!(CODEC.decode_checked::<T>(&encode(value), Schema::lenient()).is_ok());
-    let message = error.to_string();
-    let finding = message.split(';').next().unwrap_or_default();
-    finding.split('`').skip(1).step_by(2).map(str::to_owned).collect()
+    let bytes = encode(value);
+    let mut dropped = quorate_core::schema::Dropped::new(Schema::lenient().removed(removed));
+    assert!(CODEC.decode_noting::<T>(&bytes, &mut dropped).is_ok());
+    for field in &dropped.fields {
+        let error = CODEC.decode_checked::<T>(&bytes, Schema::exact().removed(removed)).err().unwrap();
+        assert!(error.to_string().contains(&format!("`{}`", field.escape_debug())), "{error}");
+    }
+    dropped.fields.into_iter().collect()
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -310,7 +311,7 @@ fn the_check_does_not_return_a_value_that_it_has_serialized() {
     }
 
     let bytes = encode(&Flat { once: Once { number: Cell::new(7) } });
-    assert_eq!(CODEC.decode_checked::<Flat>(&bytes, Schema::strict()).unwrap().once.number.get(), 7);
+    assert_eq!(CODEC.decode_checked::<Flat>(&bytes, Schema::exact()).unwrap().once.number.get(), 7);
 }
 
 #[test]

@@ -145,7 +145,7 @@ impl Host {
                 (Answer::Written(_), None) => self.count("retries that got the first answer"),
                 (Answer::SessionExpired, _) => self.count("commands of expired sessions"),
                 (Answer::Superseded, _) => self.count("superseded commands"),
-                (_, Some(execution)) if !execution.context.elapsed().is_zero() => {
+                (_, Some(execution)) if !execution.context.lease_clock().is_zero() => {
                     self.count("commands with a time")
                 }
                 _ => {}

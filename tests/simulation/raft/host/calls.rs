@@ -2,9 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::Time;
-use quorate_raft::engine::{
-    EncodedCommand, Engine, EngineInput, Input, Proposal, ProposalId, ReadId, ReadLevel,
-};
+use quorate_raft::engine::{EncodedCommand, EngineInput, Input, Proposal, ProposalId, ReadId, ReadLevel};
 
 use super::Host;
 use super::apply::Apply;
@@ -76,7 +74,7 @@ impl Host {
     }
 
     pub(super) fn answer(&mut self, operation: OperationId, answer: Answer) {
-        let token = self.raft.engine().map(Engine::read_token).unwrap_or_default();
+        let token = self.raft.read_token();
         self.seen.push(Seen::Answered { operation, answer, token });
         match (answer, operation.client()) {
             (Answer::Read { .. }, Client::Holder(_)) => self.count("sequential reads"),

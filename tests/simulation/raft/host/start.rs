@@ -5,16 +5,13 @@ use std::rc::Rc;
 
 use quorate_core::{BootId, Time};
 use quorate_raft::engine::{Applier, Engine};
-use quorate_raft::error::{Misconfiguration, StartError};
-use quorate_raft::legacy::Raft;
+use quorate_raft::error::Misconfiguration;
 use quorate_raft::storage::Storage;
 use quorate_sim::Violation;
 use quorate_sim::node::Start;
 use quorate_sim::traces::Trace;
 
-use super::{
-    Application, Directory, Disk, Host, Machine, Options, Recovery, Release, Shadow, Transfers, Uplink,
-};
+use super::{Application, Directory, Disk, Host, Machine, Options, Recovery, Shadow, Transfers, Uplink};
 use crate::raft::Medium;
 use crate::raft::machine::Registers;
 use crate::raft::programs::Program;
@@ -27,8 +24,14 @@ impl Host {
         let was_wiped = previous.as_ref().is_some_and(|previous| previous.wiped);
         let wipe = options.wipe.is_some_and(|(node, after)| node == id && now >= Time::ZERO + after);
         let mut deployment = options.deployment.borrow_mut();
-        // In format 2, nodes that have heard of a cluster never form another, even if its only log is lost.
-        let may_lose_disk = !deployment.upgraded.contains(&id) || deployment.with_log.len() > 1;
+        let is_upgraded = deployment.upgraded.contains(&id);
+        let may_lose_disk = if is_upgraded {
+            // Nodes that have heard of a cluster never form another, even if its only log is lost.
+            deployment.with_log.len() > 1
+        } else {
+            // In format 1, a node that has never had a term votes only in the first election.
+            deployment.with_term.iter().filter(|node| **node != id).count() as u64 > options.nodes / 2
+        };
         let mut wiped = was_wiped || (wipe && may_lose_disk && previous.is_some());
         let mut lost = previous.as_ref().map(|previous| previous.lost.clone()).unwrap_or_default();
         let held = previous.as_ref().map(|previous| previous.durable().clone());
@@ -61,23 +64,21 @@ impl Host {
         let mut config = options.config.clone();
         config.node = id;
         options.features.configure(&mut config, &mut rng);
-        let is_upgraded = deployment.upgraded.contains(&id);
         if let Some(list) = deployment.edited_lists.get(&id) {
-            config = config.bootstrap(list.iter().copied());
+            config = config.members(list.iter().map(|id| (*id, "")));
         } else if id.get() <= options.nodes && (is_upgraded || !wiped) {
-            config = config.bootstrap(1..=options.nodes);
+            config = config.members((1..=options.nodes).map(|id| (id, "")));
         }
         let boot = BootId::new(id.get() << 32 | life);
         drop(deployment);
         let mut program = options.program(id);
         config.format_revision = program.format_revision();
         let (store, seed) = (recovered.store, rng.next_u64());
-        let raft = if is_upgraded {
-            Engine::new(config, recovered, boot, seed, now).map(Release::New)
-        } else {
-            Raft::new(config, recovered, boot, seed, now).map(Release::Old).map_err(StartError::from)
-        };
-        let mut raft = raft.map_err(|error| Violation::new("the options are valid", error.to_string()))?;
+        if !is_upgraded {
+            config.format_version = 1;
+        }
+        let mut raft = Engine::new(config, recovered, boot, seed, now)
+            .map_err(|error| Violation::new("the options are valid", error.to_string()))?;
         let registers = |program: Program| {
             Registers::new(
                 options.padding(),
@@ -86,32 +87,32 @@ impl Host {
                 database.clone(),
             )
         };
-        let (application, snapshots, resumed) = match &mut raft {
-            Release::New(engine) if options.features.attached => {
-                let refused =
-                    |error: String| Violation::new("a database fits its log", format!("n{id}: {error}"));
-                let (applier, snapshots) = loop {
-                    let mut applier =
-                        Applier::new(registers(program)).map_err(|error| refused(error.to_string()))?;
-                    match engine.attach(&mut applier, &medium.storage) {
-                        Err(Misconfiguration::ApplicationTooOld { .. }) if program < Program::LATEST => {
-                            program = Program::LATEST;
-                            options.deployment.borrow_mut().programs.insert(id, program);
-                        }
-                        attached => break (applier, attached.map_err(|error| refused(error.to_string()))?),
+        let (application, snapshots, resumed) = if is_upgraded && options.features.attached {
+            let refused =
+                |error: String| Violation::new("a database fits its log", format!("n{id}: {error}"));
+            let (applier, snapshots) = loop {
+                let mut applier =
+                    Applier::new(registers(program)).map_err(|error| refused(error.to_string()))?;
+                match raft.attach(&mut applier, &medium.storage) {
+                    Err(Misconfiguration::ApplicationTooOld { .. }) if program < Program::LATEST => {
+                        program = Program::LATEST;
+                        options.deployment.borrow_mut().programs.insert(id, program);
                     }
-                };
-                let mut deployment = options.deployment.borrow_mut();
-                let run = deployment.versions_run.entry(id).or_default();
-                *run = program.version().max(*run);
-                let resumed = Some(applier.applied()).filter(|applied| applied.index > 0);
-                (Application::Attached(Box::new(applier)), Some(snapshots), resumed)
-            }
-            _ => (Application::Plain(registers(Program::default())), None, None),
+                    attached => break (applier, attached.map_err(|error| refused(error.to_string()))?),
+                }
+            };
+            let mut deployment = options.deployment.borrow_mut();
+            let run = deployment.versions_run.entry(id).or_default();
+            *run = program.version().max(*run);
+            let resumed = Some(applier.applied()).filter(|applied| applied.index > 0);
+            (Application::Attached(Box::new(applier)), Some(snapshots), resumed)
+        } else {
+            (Application::Plain(registers(Program::default())), None, None)
         };
         let mut host = Self {
             id,
             raft,
+            is_upgraded,
             now,
             store,
             lost,

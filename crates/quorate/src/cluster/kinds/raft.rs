@@ -13,7 +13,7 @@ use crate::cluster::{Cluster, Error};
 
 /// # Your own state machine
 impl Cluster {
-    /// Starts a Raft node with your state machine, which must have an [exact](Schema::exact) or strict
+    /// Starts a Raft node with your state machine, which must have an [exact](Schema::exact)
     /// schema, and serves its clients.
     ///
     /// ```
@@ -87,7 +87,7 @@ impl Cluster {
         machine: S,
         serve: fn(&Node<S>) -> Result<Server, StartError>,
     ) -> Result<Node<S>, Error> {
-        require_strict(machine.schema())?;
+        require_exact(machine.schema())?;
         let version = machine.application_version();
         let admitted = self.admit_group(name, Kind::RAFT).await?;
         let log = admitted.log();
@@ -106,7 +106,7 @@ impl GroupServer for Server {
     }
 }
 
-pub(super) fn require_strict(schema: Schema) -> Result<(), InvalidConfig> {
+pub(super) fn require_exact(schema: Schema) -> Result<(), InvalidConfig> {
     let allowed = "`Schema::exact()`, so that an upgrade cannot drop stored fields";
-    InvalidConfig::require(schema.is_strict(), "SCHEMA", format_args!("lenient"), allowed)
+    InvalidConfig::require(schema.is_exact(), "SCHEMA", format_args!("lenient"), allowed)
 }

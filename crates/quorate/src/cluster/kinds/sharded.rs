@@ -13,7 +13,7 @@ use quorate_sharded::{Server, Shard};
 use tokio::task::JoinSet;
 use tracing::{Instrument, Span};
 
-use super::raft::require_strict;
+use super::raft::require_exact;
 use crate::cluster::admission::Admitted;
 use crate::cluster::error::BoxError;
 use crate::cluster::kind::{Kind, Layout};
@@ -24,7 +24,7 @@ use crate::cluster::{Cluster, Disagreement, Error, Handle, Replicated};
 
 /// # A sharded service
 impl Cluster {
-    /// Starts the node's sharded service, whose schema must be exact or strict. Each range has three
+    /// Starts the node's sharded service, whose schema must be exact. Each range has three
     /// replicas, or `size` if that is less. That number rises with `size`, and falls when nodes leave a
     /// cluster with a lower `size`.
     ///
@@ -53,7 +53,7 @@ impl Cluster {
         name: &str,
         change: impl FnOnce(&mut quorate_sharded::Config),
     ) -> Result<quorate_sharded::Client<S>, Error> {
-        require_strict(S::SCHEMA)?;
+        require_exact(S::SCHEMA)?;
         let mut config = quorate_sharded::Config::new(self.node_id(), quorate_raft::Seed::default());
         config.raft = self.config.raft(self.node_id(), 0).of_service(name);
         if let Some(seed) = &mut config.raft.seed {

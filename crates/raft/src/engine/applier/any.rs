@@ -19,8 +19,6 @@ use crate::engine::verification::digest_tag;
 use crate::engine::{EngineInput, SnapshotReader};
 use crate::storage::SnapshotFiles;
 use crate::types::entry::EntryId;
-#[cfg(feature = "driver")]
-use crate::types::identity::Identity;
 use crate::types::state_machine::{Checkpoint, Flush, RestoreError};
 
 /// An [`Applier`](super::Applier) of any state machine. A reference to one with a concrete `M` coerces to
@@ -185,16 +183,6 @@ impl AnyApplier {
     #[cfg(feature = "typed")]
     pub(crate) fn stamped_term(&self) -> crate::types::entry::Term {
         self.state.checkpoint.ledger.stamp_term
-    }
-
-    /// Under `Schema::strict`: a nonzero hash of 24 bits that tells this program from its other versions.
-    pub(crate) fn program(&self) -> Option<u32> {
-        let facts = &self.state.facts;
-        if !facts.schema.is_strict() || facts.schema.is_exact() {
-            return None;
-        }
-        let types = facts.type_layout.unwrap_or(0) ^ self.machine.command_layout().rotate_left(32);
-        Some(((types as u32).wrapping_add(facts.application_version) % (Identity::ANY_PROGRAM - 1)) + 1)
     }
 
     pub(crate) fn commit(&mut self) -> Result<(), ApplyError> {

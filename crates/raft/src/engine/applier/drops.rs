@@ -4,12 +4,6 @@ use quorate_core::schema::Dropped;
 
 #[derive(Default)]
 pub(crate) struct Drops {
-    /// For `Schema::strict`: whether this program has read this node's data before. A field that it lacks is
-    /// then taken to come from a newer program.
-    pub(crate) has_read_data: bool,
-    /// For `Schema::strict`: whether the node has joined with no data. The same is then assumed for commands,
-    /// which name no author.
-    pub(crate) has_joined_empty: bool,
     /// What was dropped since the last report. Its `is_from_newer` says that all those fields are known to be
     /// unused additions.
     unreported: Dropped,
@@ -26,12 +20,9 @@ enum Source {
 impl Drops {
     /// Fails with the fields' names if the schema refuses to drop them from a state.
     pub(super) fn admit_snapshot(&mut self, dropped: Dropped) -> Result<(), String> {
-        // Only a strict schema looks for absent fields, which tell an addition from a rename.
-        let are_additions = dropped.is_from_newer && dropped.schema.is_strict() && dropped.absent.is_empty();
+        // Only an exact schema looks for absent fields, which tell an addition from a rename.
+        let are_additions = dropped.is_from_newer && dropped.schema.is_exact() && dropped.absent.is_empty();
         let source = if are_additions { Source::UnusedAdditions } else { Source::Data };
-        if self.has_read_data && !dropped.is_upgrade {
-            return self.admit(dropped.allowing_additions(), source);
-        }
         self.admit(dropped, source)
     }
 
@@ -42,8 +33,6 @@ impl Drops {
             // A mark says only that the author was ahead of the cluster, as this program is.
             dropped.is_from_newer = false;
             dropped.absent.clear();
-        } else if self.has_read_data || self.has_joined_empty {
-            dropped = dropped.allowing_additions();
         }
         // A command that sets a field uses that field, whichever version has added it.
         self.admit(dropped, Source::Data)

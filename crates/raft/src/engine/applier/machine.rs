@@ -60,9 +60,6 @@ pub(crate) trait AnyMachine: Send + Sync {
         batch: Vec<Committed>,
         slots: Vec<Option<Slot>>,
     ) -> Result<Answers, ApplyError>;
-    /// A hash of the command type.
-    #[cfg(feature = "driver")]
-    fn command_layout(&self) -> u64;
     /// The methods that the trial of a migration needs, which bypass the interceptor.
     #[cfg(feature = "driver")]
     fn as_trial(&mut self) -> &mut dyn Trial;
@@ -245,11 +242,6 @@ impl<S: StateMachine> AnyMachine for Machine<S> {
         let decoded = Slot::take_commands::<S::Command, S::Response>(&mut slots);
         let answers = self.apply_batch(state, batch, decoded)?;
         Ok(Slot::fill::<S::Command, S::Response>(slots, answers))
-    }
-
-    #[cfg(feature = "driver")]
-    fn command_layout(&self) -> u64 {
-        S::Command::type_layout()
     }
 
     #[cfg(feature = "driver")]

@@ -115,9 +115,6 @@ pub(crate) fn vote_request(
 
 /// Whether a leader is known that cannot append stamped entries.
 pub(crate) fn is_used_by_leader(state: &State) -> bool {
-    if !state.managed {
-        return false;
-    }
     match state.leader() {
         Some(leader) if leader == state.node() => state.configuration().is_format_1(),
         Some(leader) => {

@@ -1,7 +1,7 @@
 //! Forms a new cluster.
 //!
-//! The first election is the bootstrap. A candidate with an empty log needs the vote of every initial member
-//! that takes part, and a node with any entry refuses it. The winner records their stores in the first entry.
+//! The first election is the bootstrap. A candidate with an empty log needs the vote of every initial
+//! member, and a node with any entry refuses it. The winner records their stores in the first entry.
 
 use std::collections::BTreeMap;
 
@@ -55,21 +55,15 @@ pub(crate) fn electorate(state: &mut State) -> Option<Vec<NodeId>> {
         state.report_problem(Misconfiguration::BootstrapMismatch { peer, ours, theirs });
         return None;
     }
-    let (present, missing): (Vec<_>, Vec<_>) =
-        ours.iter().partition(|node| **node == state.node() || state.recent_hello(**node).is_some());
+    let is_missing = |node: &NodeId| *node != state.node() && state.recent_hello(*node).is_none();
+    let missing: Vec<_> = ours.iter().copied().filter(is_missing).collect();
     let waited = state.now.since(state.started) >= state.config.bootstrap_wait;
-    let strict = state.config.bootstrap_requires_all;
     if missing.is_empty() {
         // A single initial member has no peer to ask, so it listens for a cluster that has grown.
-        return (present.len() > 1 || !strict || waited).then_some(present);
+        return (ours.len() > 1 || state.config.grows || waited).then_some(ours);
     }
-    // A vote for a missing node may have let that node form the cluster already.
-    let mut votes = hellos.iter().filter_map(|(_, hello)| hello.awaits).chain(state.hard().vote);
-    let may_exist = votes.any(|candidate| !present.contains(&candidate));
-    if waited && !strict && !may_exist && present.len() > missing.len() {
-        return Some(present);
-    }
-    if waited && (strict || may_exist) {
+    // A missing member may hold the only copy of an existing cluster's log.
+    if waited {
         state.report_problem(Misconfiguration::InitialMembersMissing { missing });
     }
     None

@@ -115,7 +115,7 @@ impl Election {
             return Some(self.quorum_deadline);
         }
         // A learner runs the timer too, to notice a silent leader.
-        ((state.managed && state.leader().is_some()) || can_be_elected(state)).then_some(self.deadline)
+        (state.leader().is_some() || can_be_elected(state)).then_some(self.deadline)
     }
 
     /// Draws a new election timeout. It is random, so that split votes are rare (Raft, section 5.2).

@@ -47,8 +47,6 @@ pub(crate) struct State {
     disk: StoreId,
     /// The node and the cluster that the storage belongs to. It is stored inside the hard state.
     identity: Identity,
-    /// False behind [`Raft`](crate::legacy::Raft), whose outputs cannot express cluster management.
-    pub(crate) managed: bool,
     pub(crate) driver: Driver,
 
     pub(crate) started: Time,
@@ -113,7 +111,6 @@ impl State {
         }
         Ok(Self {
             boot,
-            managed: false,
             driver: Driver::default(),
             started: now,
             now,

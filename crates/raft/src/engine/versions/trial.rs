@@ -7,7 +7,6 @@ use crate::engine::consensus::State;
 use crate::engine::repair::Repairs;
 use crate::engine::tasks::Task;
 use crate::types::entry::Index;
-use crate::types::identity::Identity;
 use crate::types::membership::Configuration;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -22,11 +21,9 @@ pub(super) enum Trial {
 }
 
 impl Versions {
-    /// Turns trials on. `program` identifies this program, if the identity is to record it.
+    /// Turns trials on.
     #[cfg(feature = "driver")]
-    pub(crate) fn try_migrations(&mut self, state: &State, program: Option<u32>) {
-        self.program = program;
-        self.unrecorded_program = program.filter(|program| *program != state.identity().program);
+    pub(crate) fn try_migrations(&mut self, state: &State) {
         self.tries_migrations = true;
         self.repeat_trial(state);
     }
@@ -64,11 +61,6 @@ impl Versions {
         !is_stale
     }
 
-    #[inline]
-    pub(crate) fn has_upgrade_work(&self) -> bool {
-        self.is_trial_pending() || self.unrecorded_program.is_some()
-    }
-
     /// Takes the steps that need a state machine that has caught up. `applied` is `None` until it has.
     pub(crate) fn continue_upgrade(&mut self, state: &mut State, repairs: &Repairs, applied: Option<Index>) {
         let is_upgrading = self.is_upgrading(state);
@@ -85,14 +77,6 @@ impl Versions {
             }
             (trial, _) => trial,
         };
-        let has_read_data = applied.is_some() && !is_upgrading;
-        if !has_read_data {
-            return;
-        }
-        if let Some(program) = self.unrecorded_program.take() {
-            state.set_identity(Identity { program, ..state.identity() });
-            state.outbox.push_after_sync(Task::NoteDataRead.into());
-        }
     }
 
     /// `result` is the state's application version, or the reason why its migration has failed.

@@ -115,7 +115,7 @@ fn prepare_engine(
     // Attaching resets the engine's parts, so it comes before all other settings.
     let snapshots = core.attach_any(applier, opened.storage.as_ref())?;
     let can_replace_log = opened.check.as_ref().and_then(HealthCheck::healer).is_some();
-    core.run_in_node(applier, can_replace_log);
+    core.run_in_node(can_replace_log);
     if let Some(links) = links.transport_links() {
         core.bind_cluster(&**links.transport())?;
     }

@@ -164,7 +164,6 @@ pub(crate) enum Job {
     /// Empties the change feed of a quarantined node.
     DropEvents,
     TryMigration,
-    NoteDataRead,
     #[cfg(feature = "typed")]
     StampedTerm(oneshot::Sender<crate::types::entry::Term>),
 }

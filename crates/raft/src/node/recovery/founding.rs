@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, Schema, StoreId};
+use quorate_core::{NodeId, StoreId};
 
 use super::stream::PART_BYTES;
 use crate::storage::{Snapshot, SnapshotMeta, Storage, StorageError, Write, import};
@@ -21,8 +21,6 @@ pub struct Founding {
     pub voters: BTreeMap<NodeId, Option<StoreId>>,
     /// The version that the group has committed.
     pub application_version: u32,
-    /// The state machine's schema.
-    pub schema: Schema,
     /// The state machine's snapshot. It must not start with the prefix of a session table.
     pub state: Bytes,
 }
@@ -59,8 +57,7 @@ impl Founding {
         };
         let mut hard = recovered.hard_state;
         let instance = Some(Instance::fresh(self.instance));
-        let program = if self.schema.is_strict() { Identity::ANY_PROGRAM } else { 0 };
-        Identity { instance, program, ..owner }.write(&mut hard);
+        Identity { instance, ..owner }.write(&mut hard);
         hard.term = hard.term.max(FIRST.term);
         let configuration = Configuration {
             instance,

@@ -20,13 +20,14 @@ serde_config! {
     #[derive(Deserialize, Serialize)]
     #[serde(rename = "Config", expecting = "a Raft config", default, deny_unknown_fields)]
     struct File for Config except {
-        node: _, bootstrap: _, addresses: _, bootstrap_requires_all: _,
+        node: _, bootstrap: _, addresses: _,
         service: _, repeated: _, grows: _, campaigns_first: _, configuration_bytes_max: _, entry_bytes_max: _,
     } extra {
         node: Option<NodeId>,
         members: Option<Vec<Member>>,
         bootstrap: Option<Vec<NodeId>>,
         addresses: Option<Vec<Member>>,
+        // Ignored on loading. Without it, release 0.1.5 lets an empty majority form a cluster.
         bootstrap_requires_all: Option<bool>,
     } {
         seed: Option<Seed>,
@@ -107,7 +108,7 @@ impl Serialize for Config {
             node: Some(self.node),
             bootstrap: self.bootstrap.is_some().then(|| self.initial_members()),
             addresses: Some(addresses.collect()),
-            bootstrap_requires_all: Some(self.bootstrap_requires_all),
+            bootstrap_requires_all: Some(self.bootstrap.is_some() || !self.addresses.is_empty()),
             ..File::from_config(self)
         };
         file.serialize(serializer)
@@ -120,20 +121,15 @@ impl<'de> Deserialize<'de> for Config {
         let mut config = Config::new(file.node.ok_or_else(|| de::Error::missing_field("node"))?);
         file.copy_to(&mut config);
         let with = |members: Vec<Member>| config.members(members.into_iter().map(|it| (it.node, it.address)));
-        let mut config = match (file.members, file.bootstrap, file.addresses) {
-            (Some(members), None, None) => with(members),
+        match (file.members, file.bootstrap, file.addresses) {
+            (Some(members), None, None) => Ok(with(members)),
             (Some(_), ..) => {
-                return Err(de::Error::custom(
-                    "`members` sets `bootstrap` and `addresses`; remove those fields",
-                ));
+                Err(de::Error::custom("`members` sets `bootstrap` and `addresses`; remove those fields"))
             }
-            (None, bootstrap, addresses) => Config {
+            (None, bootstrap, addresses) => Ok(Config {
                 bootstrap: bootstrap.map(FromIterator::from_iter),
-                bootstrap_requires_all: false,
                 ..with(addresses.unwrap_or_default())
-            },
-        };
-        config.bootstrap_requires_all = file.bootstrap_requires_all.unwrap_or(config.bootstrap_requires_all);
-        Ok(config)
+            }),
+        }
     }
 }

@@ -15,7 +15,6 @@ use crate::types::entry::Index;
 pub struct ApplyContext {
     pub(crate) index: Index,
     pub(crate) unix_nanos: u64,
-    pub(crate) elapsed_nanos: u64,
     pub(crate) lease_nanos: u64,
     pub(crate) application_version: u32,
 }
@@ -23,10 +22,9 @@ pub struct ApplyContext {
 impl ApplyContext {
     /// Creates a context, to test a state machine without a cluster. `time` is clamped to the years 1970
     /// to 2554.
-    pub fn new(index: Index, time: SystemTime, elapsed: Duration) -> Self {
+    pub fn new(index: Index, time: SystemTime, lease_clock: Duration) -> Self {
         let unix_nanos = unix_nanos(time);
-        let elapsed_nanos = nanos(elapsed);
-        Self { index, unix_nanos, elapsed_nanos, lease_nanos: elapsed_nanos, application_version: 0 }
+        Self { index, unix_nanos, lease_nanos: nanos(lease_clock), application_version: 0 }
     }
 
     /// Sets the application version, for a test.
@@ -57,22 +55,10 @@ impl ApplyContext {
     }
 
     /// A replicated monotonic clock, for leases. It runs while the cluster has a leader, and is never ahead
-    /// of real time. Before format 2.1 it equals [`elapsed`](Self::elapsed).
+    /// of real time. Before format 2.1 it stands still from one leader's last stamp to the next leader's
+    /// first.
     pub fn lease_clock(&self) -> Duration {
         Duration::from_nanos(self.lease_nanos)
-    }
-
-    /// A replicated monotonic clock that frequent leader changes can stop.
-    ///
-    /// Superseded by [`lease_clock`](Self::lease_clock), which keeps running under frequent leader changes.
-    /// The values differ, so switch an existing state machine at a new
-    /// [application version](Self::application_version).
-    ///
-    /// It adds up the leader's monotonic time between the stamps of each term, so it stands still from one
-    /// leader's last stamp to the next leader's first.
-    #[deprecated(since = "TBD", note = "use `lease_clock`, from a new application version on")]
-    pub fn elapsed(&self) -> Duration {
-        Duration::from_nanos(self.elapsed_nanos)
     }
 }
 

@@ -110,7 +110,6 @@ impl Ledger {
         ApplyContext {
             index,
             unix_nanos: self.wall,
-            elapsed_nanos: self.elapsed,
             lease_nanos: self.elapsed.saturating_add(self.between_terms),
             application_version: self.application.unwrap_or(0),
         }

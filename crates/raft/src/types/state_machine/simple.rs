@@ -162,7 +162,7 @@ impl<T: SerdeStateMachine> StateMachine for T {
                 let mut dropped = Dropped::new(T::SCHEMA);
                 let response =
                     SelfDescribing::new().decode_noting(&bytes, &mut dropped).map_err(typed::invalid)?;
-                dropped.allowing_additions().enforce::<T::Response>().map(|()| response).map_err(CommandError)
+                dropped.enforce::<T::Response>().map(|()| response).map_err(CommandError)
             },
         })
     }
@@ -204,7 +204,7 @@ impl<T: SerdeStateMachine> StateMachine for T {
     fn type_layout(&self) -> Option<u64> {
         // A type may panic when it is inspected. A build that would then abort must have asked for the
         // checks.
-        (cfg!(panic = "unwind") || T::SCHEMA.is_strict())
+        (cfg!(panic = "unwind") || T::SCHEMA.is_exact())
             .then(|| SelfDescribing::layout::<T>(T::APPLICATION_VERSION))
     }
 

@@ -47,7 +47,6 @@ impl<S: Shard> Range<S> {
             instance,
             voters: voters.into_iter().map(|(node, store)| (node.into(), store.map(StoreId::new))).collect(),
             application_version,
-            schema: S::SCHEMA,
             state: Bytes::from([&[FIRST_SNAPSHOT][..], &length, &header, contents].concat()),
         })
     }
@@ -60,10 +59,6 @@ impl<S: Shard> Range<S> {
         let (header, contents) = parts.ok_or("the first snapshot is truncated")?;
         let Header { keys, epoch, application_version } = decode(header)?;
         let contents = Contents::decode_authored(contents, dropped)?;
-        if !dropped.is_upgrade {
-            // A replica with a newer program may have frozen the contents.
-            *dropped = std::mem::take(dropped).allowing_additions();
-        }
         Ok(Self { keys: Some(keys), epoch, contents, application_version, ..Self::default() })
     }
 }

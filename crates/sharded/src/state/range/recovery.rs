@@ -195,7 +195,7 @@ impl Part {
         if may_roll_back && own == version && S::SCHEMA.is_exact() {
             dropped.check()?;
         } else if may_roll_back && own == version && !dropped.may_be_renamed {
-            dropped.allowing_additions().enforce::<S>()?;
+            dropped.enforce::<S>()?;
         } else if !dropped.is_empty() {
             return Err(dropped.to_string());
         } else if own < version {

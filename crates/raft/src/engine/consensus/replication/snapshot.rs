@@ -108,7 +108,6 @@ pub(crate) fn chunk_loaded(
     Chunk { meta, total, offset, data }: Chunk,
 ) {
     let now = state.now;
-    let managed = state.managed;
     let Some(transfer) = transfer(state, to) else { return };
     transfer.total = total;
     // A newer snapshot may be shorter than the requested offset, so this comes before the offset is compared.
@@ -121,7 +120,7 @@ pub(crate) fn chunk_loaded(
     }
     // All releases receive a format 1 snapshot in memory, without a pause.
     let is_format_1 = || Configuration::from_membership(&meta.membership).is_ok_and(|it| it.is_format_1());
-    if transfer.meta.is_none() && managed && is_format_1() {
+    if transfer.meta.is_none() && is_format_1() {
         transfer.peer_window = u64::MAX;
     }
     transfer.meta = Some(meta.clone());

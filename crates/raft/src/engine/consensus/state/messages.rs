@@ -108,7 +108,9 @@ impl State {
         for (node, member) in configuration.members.iter() {
             // This node's config overrides the stored address, unless an operator has set that address.
             let address = match self.config.addresses.get(node) {
-                Some(configured) if !member.address_is_explicit => configured.clone(),
+                Some(configured) if !configured.is_empty() && !member.address_is_explicit => {
+                    configured.clone()
+                }
                 _ => member.address.clone(),
             };
             self.set_address(*node, configuration.version, &address);
@@ -116,7 +118,7 @@ impl State {
     }
 
     pub(crate) fn set_address(&mut self, node: NodeId, version: Index, address: &str) {
-        if self.managed && self.contacts.set_address(node, version, address) && node != self.config.node {
+        if self.contacts.set_address(node, version, address) && node != self.config.node {
             self.outbox.push(EngineOutput::SetAddress { node, address: address.to_owned() });
         }
     }

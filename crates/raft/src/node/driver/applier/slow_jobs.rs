@@ -47,10 +47,6 @@ impl Worker {
                 self.feed.restart(applier.applied().index);
                 Ok(applier)
             }
-            Job::NoteDataRead => {
-                applier.state.drops.has_read_data = true;
-                Ok(applier)
-            }
             Job::RewriteSessions => {
                 applier.rewrite_sessions();
                 Ok(applier)
