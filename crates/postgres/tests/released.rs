@@ -8,7 +8,7 @@ use quorate_postgres::cqrs::{Aggregate, CommandOptions, Projector, Repository, S
 use quorate_postgres::messaging::Message;
 use quorate_postgres::messaging::broker::{Due, Settlement};
 use quorate_postgres::messaging::settings::{GroupConfig, Order, Retention, TopicConfig};
-use quorate_postgres::{Inbox, Postgres};
+use quorate_postgres::{Config, Inbox, Postgres};
 use quorate_test_support::postgres::{Server, program};
 use quorate_test_support::releases;
 use sqlx::{AssertSqlSafe, Connection, PgConnection, PgPool};
@@ -29,6 +29,19 @@ async fn a_released_dump_keeps_its_messages_and_events() -> Result {
         let dump = std::fs::read_to_string(data.path().join("postgres.sql"))?;
         assert!(dump.contains("quorate_migrations VALUES (5,"));
         check(dump).await?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_released_config_keeps_each_field() -> Result {
+    for data in releases::since("f2b00856") {
+        let config: Config =
+            serde_json::from_slice(&std::fs::read(data.path().join("configs/postgres.json"))?)?;
+        assert_eq!(config.schema, "orders");
+        assert_eq!(config.timeout, Duration::from_secs(7));
+        assert_eq!(config.poll_interval, Duration::from_millis(300));
+        assert!(!config.notify);
     }
     Ok(())
 }

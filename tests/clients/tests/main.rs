@@ -17,6 +17,7 @@ mod limits;
 mod names;
 mod outages;
 mod proofs;
+mod released;
 mod repeats;
 mod scripted;
 mod support;

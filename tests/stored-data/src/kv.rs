@@ -12,7 +12,13 @@ use crate::values::profile;
 use crate::{Result, pairs, raft_state};
 
 const TTL: Duration = Duration::from_secs(3600);
-const FILE_VERSION_2: &[u8] = b"quorate-kv file\x02";
+const FILE_MAGIC: &[u8] = b"quorate-kv file";
+
+/// The version of the file once it has been opened. Since release 0.1.5, a new store starts with version 3.
+fn file_version(data: &Path) -> u8 {
+    let is_older = ["f24fc02", "045c3594", "9bbc8f43"].iter().any(|release| crate::is_from(release, data));
+    if is_older { 2 } else { 3 }
+}
 
 pub(crate) fn limits() -> Limits {
     Limits::default().with_bytes_max(1_000_000).with_history_bytes_max(2000)
@@ -64,13 +70,16 @@ async fn a_released_file_and_log_keep_keys_leases_history_and_limits() -> Result
         if crate::is_from("f24fc02", data) {
             assert!(crate::occurrences(&data.join("kv.redb"), b"quorate-kv rows 1")? > 0);
         } else {
-            assert!(std::fs::read(data.join("kv.redb"))?.starts_with(FILE_VERSION_2));
+            assert!(
+                std::fs::read(data.join("kv.redb"))?
+                    .starts_with(&[FILE_MAGIC, &[file_version(data)]].concat())
+            );
         }
         let examine = || quorate_kv::offline::examine(&data.join("kv.redb"), true, &mut drop);
         let released = examine()?;
         drop(Store::open(data.join("kv.redb"), 1 << 20)?);
         let migrated = examine()?;
-        assert_eq!((migrated.format, migrated.usage), (2, released.usage));
+        assert_eq!((migrated.format, migrated.usage), (file_version(data), released.usage));
         check(&data.join("kv-disk"), Store::open(data.join("kv.redb"), 1 << 20)?).await
     })
     .await
@@ -81,7 +90,7 @@ async fn a_released_file_takes_format_3_only_once_version_2_is_committed() -> Re
     crate::since("f24fc02", async |data| {
         let log = data.join("kv-disk");
         let file = data.join("kv.redb");
-        for format in [2, 3] {
+        for format in [file_version(data), 3] {
             let kv = start(&log, Store::open(&file, 1 << 20)?).await?;
             kv.usage().await?;
             if format == 3 {

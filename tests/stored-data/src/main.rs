@@ -4,20 +4,25 @@
 //! name in `writer/` has written that part. The examples' directories are written by `run_examples.py`, and
 //! read by the examples' own tests. `quorate-postgres` writes and reads its dump in its tests.
 
+mod bincode_values;
 mod broker;
 mod cluster;
+mod configs;
 mod data_types;
 mod events;
 mod journal;
 mod kv;
 mod kv_commands;
+mod kv_version_2;
 mod leader_repairs;
 mod leaders;
 mod ledger;
 mod partition;
 mod quorum;
 mod quorum_changes;
+mod quorum_waits;
 mod raft;
+mod raft_formats;
 mod raft_repairs;
 mod raft_restores;
 mod raft_state;

@@ -1,6 +1,8 @@
 //! The directory of a `Cluster` of one node, and the folder of its scheduled backups. It has each kind of
-//! service, a state machine with an exact schema, and each leaderless data type.
+//! service, a state machine with an exact schema, and each leaderless data type. Also a backup with a
+//! manifest, and a node that has begun to restore it.
 
+use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
@@ -21,7 +23,9 @@ use crate::{CLUSTER_NAME, Result, data_types, named_network, pairs};
 const DIRECTORY: &str = "single-node";
 const BACKUPS: &str = "scheduled-backups";
 const INTERVAL: Duration = Duration::from_secs(10);
-const FILES: [&str; 4] = ["counters.backup", "notes.backup", "registry.backup", "settings.backup"];
+/// Release 0.1.4 does not write the last one.
+const FILES: [&str; 5] =
+    ["counters.backup", "notes.backup", "registry.backup", "settings.backup", "users.backup"];
 
 /// The commands so far. The archives hold this field, so it cannot change.
 #[derive(Default, Serialize, Deserialize)]
@@ -58,7 +62,10 @@ struct Services {
 
 impl Services {
     async fn start(config: Config) -> Result<Self> {
-        let cluster = cluster::open(config, &named_network(CLUSTER_NAME)?, "a").await?;
+        Self::start_on(cluster::open(config, &named_network(CLUSTER_NAME)?, "a").await?).await
+    }
+
+    async fn start_on(cluster: Cluster) -> Result<Self> {
         let kv = cluster.kv("settings").await?;
         let notes = cluster.raft("notes", Notes::default()).await?;
         let counters = cluster.sharded("counters").await?;
@@ -153,7 +160,7 @@ async fn each_released_scheduled_backup_restores_each_service() -> Result {
         assert_eq!(folders.len(), 2);
         for name in &folders {
             let folder = data.join(BACKUPS).join(name);
-            assert_eq!(names(&folder)?, FILES);
+            assert_eq!(names(&folder)?, FILES[..if crate::is_from("9bbc8f43", data) { 4 } else { 5 }]);
             let directory = data.join(format!("restored-{name}"));
             let log = Log::open(directory.join("log"))?;
             for service in ["notes", "registry", "settings"] {
@@ -179,6 +186,71 @@ async fn each_released_scheduled_backup_restores_each_service() -> Result {
             assert!(name.as_bytes().ends_with(&series.value), "{name}");
             node.stop().await;
         }
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(start_paused = true)]
+async fn released_backups_with_and_without_a_manifest_restore_each_kind_of_service() -> Result {
+    crate::since("f2b00856", async |data| {
+        let mut backups = vec![data.join("backup-with-manifest")];
+        backups.extend(names(&data.join(BACKUPS))?.iter().map(|name| data.join(BACKUPS).join(name)));
+        for (number, backup) in backups.iter().enumerate() {
+            assert_eq!(backup.join("manifest.json").exists(), number == 0);
+            assert!(fs::read(backup.join("users.backup"))?.starts_with(b"quorate replication backup 3\n"));
+            assert!(fs::read(backup.join("counters.backup"))?.starts_with(b"quorate-sharded-backup\0\x02"));
+            let directory = data.join(format!("restored-{number}"));
+            fs::create_dir_all(directory.join("restore"))?;
+            for file in FILES {
+                fs::copy(backup.join(file), directory.join("restore").join(file))?;
+            }
+
+            let mut config = config(&directory);
+            config.await_restore = true;
+            let node = Services::start(config).await?;
+            let store = node.start_leaderless().await?;
+            node.check().await?;
+            data_types::check(&store).await?;
+            data_types::check_updates(&store).await?;
+            node.stop().await;
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// The node is the first of three, and the other two have never started.
+#[tokio::test(start_paused = true)]
+async fn a_released_node_finishes_the_restores_in_its_directory() -> Result {
+    crate::since("f2b00856", async |data| {
+        let folder = data.join("restoring-node/restore");
+        let states = [
+            "counters.restoring",
+            "notes.restored",
+            "registry.restored",
+            "settings.restored",
+            "users.backup",
+        ];
+        assert_eq!(names(&folder)?, states);
+        let network = named_network(CLUSTER_NAME)?;
+        let start = async |host, directory| {
+            let mut config =
+                Config::new(CLUSTER_NAME, data.join(directory), "memory:a,memory:b,memory:c", "");
+            config.cache_bytes = 1 << 20;
+            config.await_restore = true;
+            let node = Services::start_on(cluster::open(config, &network, host).await?).await?;
+            let store = node.start_leaderless().await?;
+            Result::Ok((node, store))
+        };
+        let start = |host, directory| Box::pin(start(host, directory));
+        let ((a, _), (b, store), (c, _)) =
+            tokio::try_join!(start("a", "restoring-node"), start("b", "empty-b"), start("c", "empty-c"))?;
+        b.check().await?;
+        data_types::check(&store).await?;
+        data_types::check_updates(&store).await?;
+        tokio::join!(a.stop(), b.stop(), c.stop());
+        assert_eq!(names(&folder)?, FILES.map(|file| file.replace(".backup", ".restored")));
         Ok(())
     })
     .await

@@ -6,7 +6,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 /// The released commits, oldest first.
-const RELEASES: &[&str] = &["590fed3", "82db914", "f24fc02", "045c3594", "9bbc8f43"];
+const RELEASES: &[&str] = &["590fed3", "82db914", "f24fc02", "045c3594", "9bbc8f43", "f2b00856"];
 
 /// A temporary copy of the data of `first`, and of each later release.
 pub fn since(first: &str) -> impl Iterator<Item = TempDir> {

@@ -86,3 +86,20 @@ fn a_sharded_service_is_deleted_with_its_ranges() {
     assert_eq!(groups(&data, "services-a"), (services, 0));
     assert!(!data.path("services-a/counters.sharded.joined").exists());
 }
+
+#[test]
+fn verify_reads_each_released_backup_and_finds_a_file_that_its_manifest_misses() {
+    for data in releases::since("f2b00856").map(Data) {
+        let verify = |folder: &str, warnings: usize| {
+            let found = data.expect(&format!("verify {folder}"), OK);
+            assert_eq!(found["services"].as_array().unwrap().len(), 5, "{found}");
+            assert_eq!(found["warnings"].as_array().unwrap().len(), warnings, "{found}");
+        };
+        verify("backup-with-manifest", 0);
+        for entry in data.path("scheduled-backups").read_dir().unwrap() {
+            verify(&format!("scheduled-backups/{}", entry.unwrap().file_name().to_str().unwrap()), 1);
+        }
+        fs::remove_file(data.path("backup-with-manifest/users.backup")).unwrap();
+        data.expect("verify backup-with-manifest", DAMAGED);
+    }
+}

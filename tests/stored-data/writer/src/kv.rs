@@ -12,7 +12,7 @@ use crate::values::{Profile, profile};
 use crate::{Result, pairs, raft_state};
 
 const TTL: Duration = Duration::from_secs(3600);
-const FILE_VERSION_2: &[u8] = b"quorate-kv file\x02";
+const FILE_VERSION_3: &[u8] = b"quorate-kv file\x03";
 
 pub(crate) fn limits() -> Limits {
     Limits::default().with_bytes_max(1_000_000).with_history_bytes_max(2000)
@@ -52,7 +52,7 @@ pub(crate) async fn write(data: &Path) -> Result {
     }
     // As after a crash, only the log has the last commands.
     std::fs::rename(saved, &file)?;
-    assert!(std::fs::read(file)?.starts_with(FILE_VERSION_2));
+    assert!(std::fs::read(file)?.starts_with(FILE_VERSION_3));
     assert!(data.join("kv.redb.marker").exists());
     Ok(())
 }

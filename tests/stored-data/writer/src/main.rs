@@ -4,20 +4,26 @@
 //! API. The writers assert that the data has the formats that the tests expect. Each module's tests are in
 //! the module of the same name in `quorate-stored-data`.
 
+mod bincode_values;
 mod broker;
 mod cluster;
+mod configs;
 mod data_types;
 mod events;
+mod half_converted;
 mod journal;
 mod kv;
 mod kv_commands;
+mod kv_version_2;
 mod leader_repairs;
 mod leaders;
 mod ledger;
 mod partition;
 mod quorum;
 mod quorum_changes;
+mod quorum_waits;
 mod raft;
+mod raft_formats;
 mod raft_repairs;
 mod raft_restores;
 mod raft_state;
@@ -43,8 +49,7 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result {
-    let data = PathBuf::from(std::env::args_os().nth(1).ok_or("name a directory to create")?);
-    std::fs::create_dir(&data)?;
+    let data = PathBuf::from(std::env::args_os().nth(1).ok_or("name the archive's directory")?);
     wal::write(&data)?;
     raft::write(&data).await?;
     raft_state::write(&data).await?;
@@ -75,6 +80,15 @@ async fn main() -> Result {
     leader_repairs::write_corrupt_key(&data).await?;
     leader_repairs::write_long_record(&data).await?;
     journal::write(&data).await?;
+    configs::write(&data)?;
+    half_converted::write(&data).await?;
+    bincode_values::write(&data).await?;
+    kv_version_2::write_half_converted(&data).await?;
+    kv_version_2::write_commands(&data).await?;
+    quorum_waits::write_joint_view(&data).await?;
+    quorum_waits::write_unmerged(&data).await?;
+    raft_formats::write_format_1(&data).await?;
+    raft_formats::write_format_2_0(&data).await?;
     scheduled_backups::write(&data).await?;
     cluster::write(&data).await
 }

@@ -50,7 +50,7 @@ impl Files<'_> {
     }
 }
 
-fn state(file: &Path, name: StateName) -> Result<Bytes> {
+pub(crate) fn state(file: &Path, name: StateName) -> Result<Bytes> {
     let states = Redb::open(file)?.recover()?.states;
     let entry = states.into_iter().find(|entry| entry.0 == name);
     Ok(entry.ok_or_else(|| format!("the storage has no {name:?}"))?.1)

@@ -1,6 +1,8 @@
 //! The directory of a `Cluster` of one node, and the folder of its scheduled backups. It has each kind of
-//! service, a state machine with an exact schema, and each leaderless data type.
+//! service, a state machine with an exact schema, and each leaderless data type. Also a backup with a
+//! manifest, and a node that has begun to restore it.
 
+use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
@@ -21,7 +23,10 @@ use crate::{CLUSTER_NAME, Result, data_types, named_network, pairs};
 const DIRECTORY: &str = "single-node";
 const BACKUPS: &str = "scheduled-backups";
 const INTERVAL: Duration = Duration::from_secs(10);
-const FILES: [&str; 4] = ["counters.backup", "notes.backup", "registry.backup", "settings.backup"];
+const FILES: [&str; 5] =
+    ["counters.backup", "notes.backup", "registry.backup", "settings.backup", "users.backup"];
+const WITH_MANIFEST: &str = "backup-with-manifest";
+const RESTORING: &str = "restoring-node";
 
 /// The commands so far. The archives hold this field, so it cannot change.
 #[derive(Default, Serialize, Deserialize)]
@@ -127,10 +132,33 @@ pub(crate) async fn write(data: &Path) -> Result {
     let backups = Backups::new(data.join(BACKUPS), INTERVAL);
     assert_eq!(node.back_up(backups.clone()).await?, 1);
     assert_eq!(node.back_up(backups.without_history()).await?, 2);
+    node.cluster.back_up(data.join(WITH_MANIFEST)).await?;
     node.stop().await;
     drop(registration);
     for folder in names(&data.join(BACKUPS))? {
         assert_eq!(names(&data.join(BACKUPS).join(folder))?, FILES);
     }
+    let backup = data.join(WITH_MANIFEST);
+    assert!(backup.join("manifest.json").exists());
+    assert!(fs::read(backup.join("users.backup"))?.starts_with(b"quorate replication backup 3\n"));
+    assert!(fs::read(backup.join("counters.backup"))?.starts_with(b"quorate-sharded-backup\0\x02"));
+    begin_restore(&backup, &data.join(RESTORING)).await
+}
+
+/// The node is the first of three. Its sharded service waits for the others, and its leaderless store has not
+/// started, so the folder `restore` has a file in each state.
+async fn begin_restore(backup: &Path, directory: &Path) -> Result {
+    let folder = directory.join("restore");
+    fs::create_dir_all(&folder)?;
+    for file in FILES {
+        fs::copy(backup.join(file), folder.join(file))?;
+    }
+    let mut config = Config::new(CLUSTER_NAME, directory, "memory:a,memory:b,memory:c", "");
+    config.cache_bytes = 1 << 20;
+    config.await_restore = true;
+    Services::start(config).await?.stop().await;
+    let states =
+        ["counters.restoring", "notes.restored", "registry.restored", "settings.restored", "users.backup"];
+    assert_eq!(names(&folder)?, states);
     Ok(())
 }

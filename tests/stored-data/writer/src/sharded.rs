@@ -55,6 +55,7 @@ pub(crate) async fn write(data: &Path) -> Result {
     let merge_slowly = |_, config: &mut Config| {
         config.hot_spots.merge_bytes = 100_000;
         config.hot_spots.sustain = Duration::from_secs(1);
+        config.hot_spots.merge_after = Some(Duration::from_secs(1));
         config.hot_spots.cooldown = Duration::from_secs(1);
         config.page_bytes = 16;
     };
