@@ -14,3 +14,12 @@ pub use quorate_quorum as quorum;
 pub use quorate_single_leader as single_leader;
 #[doc(inline)]
 pub use quorate_storage as storage;
+#[doc(no_inline)]
+pub use quorum::Level;
+#[cfg(feature = "driver")]
+#[doc(no_inline)]
+pub use quorum::{
+    Store,
+    keyspace::{Consensus, Register},
+    session::Session,
+};

@@ -148,6 +148,10 @@ mod seed;
 mod sync;
 mod turns;
 
+#[doc(no_inline)]
+pub use adaptive_concurrency::AdaptiveLimiter;
+#[doc(no_inline)]
+pub use bulkhead::Bulkhead;
 pub use caller::{Caller, Priority};
 #[doc(inline)]
 pub use circuit_breaker::Breaker;
@@ -156,10 +160,17 @@ pub use circuit_breaker::Breaker;
 pub use clock::TokioClock;
 #[cfg(feature = "serde")]
 pub use deserialize::deserialize_duration;
+#[doc(no_inline)]
+pub use load_shed::LoadShedder;
+#[cfg(feature = "tower")]
+#[doc(no_inline)]
+pub use middleware::PipelineLayer;
 #[doc(inline)]
 pub use pipeline::{Pipeline, Stages, Verdict};
 pub use quantile::Quantile;
 pub use quorate_core::{Outcome, Time};
 pub use rate::Rate;
+#[doc(no_inline)]
+pub use rate_limit::KeyedLimiter;
 #[doc(inline)]
 pub use retry::{Failure, RetryBudget, RetryPolicy};

@@ -40,6 +40,8 @@ pub mod traces {
     pub use crate::trace::{Loss, Record, Trace, What};
 }
 
+#[doc(no_inline)]
+pub use explore::Explorer;
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.
 #[doc(alias("fault model", "failure model"))]
 pub use promise::Promise;
