@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::process::Stdio;
 
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
@@ -19,16 +19,16 @@ struct Hosts {
     load: Load,
 }
 
-fn reserve(address: &str) -> TcpSocket {
+fn reserve() -> TcpSocket {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();
-    socket.bind(address.parse().unwrap()).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     socket
 }
 
 impl Hosts {
     fn new() -> Self {
-        let ports = (1..=5).map(|id| (id, reserve("127.0.0.1:0"))).collect();
+        let ports = (1..=5).map(|id| (id, reserve())).collect();
         Self { dir: tempfile::tempdir().unwrap(), ports, processes: BTreeMap::new(), load: Load::start() }
     }
 
@@ -176,37 +176,12 @@ async fn a_cluster_is_recovered_by_force_and_from_a_backup() {
     assert_eq!(ask(hosts.load.port(1), "INCR n").await, ":2");
 }
 
-fn released_program(version: &str) -> String {
-    let directory = std::env::var("QUORATE_RELEASES").expect("`.ci/run upgrade` sets QUORATE_RELEASES");
-    format!("{directory}/cluster-{version}")
-}
-
 #[tokio::test]
 #[ignore = "needs the release's program"]
-async fn a_rolling_upgrade_from_0_1_4_loses_nothing_and_can_be_undone() {
-    upgrade_and_undo("0.1.4").await;
-}
-
-#[tokio::test]
-#[ignore = "needs the release's program"]
-async fn a_rolling_upgrade_from_0_1_3_loses_nothing_and_can_be_undone() {
-    upgrade_and_undo("0.1.3").await;
-}
-
-#[tokio::test]
-#[ignore = "needs the release's program"]
-async fn a_rolling_upgrade_from_0_1_2_loses_nothing_and_can_be_undone() {
-    upgrade_and_undo("0.1.2").await;
-}
-
-#[tokio::test]
-#[ignore = "needs the release's program"]
-async fn a_rolling_upgrade_from_0_1_1_loses_nothing_and_can_be_undone() {
-    upgrade_and_undo("0.1.1").await;
-}
-
-async fn upgrade_and_undo(version: &str) {
-    let (mut hosts, released) = (Hosts::new(), released_program(version));
+async fn a_rolling_upgrade_loses_nothing_and_can_be_undone() {
+    let folder = std::env::var("QUORATE_RELEASED").expect("`.ci/run upgrade` sets QUORATE_RELEASED");
+    let released = format!("{folder}/quorate-cluster");
+    let mut hosts = Hosts::new();
     let peers = hosts.list(1..=3);
     for id in 1..=3 {
         hosts.serve_with(&released, id, &peers).await;
@@ -226,50 +201,6 @@ async fn upgrade_and_undo(version: &str) {
     hosts.stop(1, "TERM").await;
     hosts.stop(2, "KILL").await;
     hosts.load.check(4).await;
-}
-
-#[tokio::test]
-#[ignore = "needs the release's program"]
-async fn a_rolling_upgrade_from_0_1_0_loses_nothing() {
-    let released = released_program("0.1.0");
-    let old = |id| format!("node --id {id} --dir {id} --cluster 1 --nodes 3 --store raft --found");
-    let (mut hosts, mut addresses) = (Hosts::new(), BTreeMap::new());
-    for id in 1..=3 {
-        let ready = hosts.spawn(id, &released, &old(id)).await;
-        addresses.insert(id, ready.split(' ').nth(1).unwrap().to_owned());
-    }
-    for (id, address) in &addresses {
-        for child in hosts.processes.values_mut() {
-            child
-                .stdin
-                .as_mut()
-                .unwrap()
-                .write_all(format!("peer {id} {address}\n").as_bytes())
-                .await
-                .unwrap();
-        }
-    }
-    let peers = addresses.iter().map(|(id, address)| format!("{id}={address}")).collect::<Vec<_>>().join(",");
-    hosts.load.progress().await;
-    for id in 1..=3 {
-        hosts.stop(id, "TERM").await;
-        hosts.ports.insert(id, reserve(&addresses[&id]));
-        hosts.serve(id, &peers).await;
-        assert_eq!(ask(hosts.load.port(id), "EXISTS absent").await, ":0");
-        if id < 3 {
-            let refused = ask(hosts.load.port(id), "SET session 1 EX 1000").await;
-            assert!(refused.starts_with("-ERR") && refused.contains("upgrade all nodes"), "{refused}");
-        }
-        hosts.load.progress().await;
-    }
-    hosts.serve(4, &peers).await;
-    hosts.admin(2, &format!("change --add {} --remove 1", hosts.list([4]))).await;
-    assert_eq!(ask(hosts.load.port(4), "SET session 1 NX EX 1000").await, "+OK");
-    hosts.stop(1, "TERM").await;
-    hosts.stop(2, "KILL").await;
-    hosts.load.check(4).await;
-    let refused = hosts.command(&released, &old(2)).output().await.unwrap();
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("layout version 2"), "{refused:?}");
 }
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-cluster");

@@ -54,10 +54,7 @@ async fn start(id: u64, directory: &str, addresses: &[String]) -> Result<Node<Ac
     config.proposal_timeout = Duration::from_secs(1);
     config.snapshot_after_entries = Some(40);
     config.snapshot_keep_entries = 10;
-    #[cfg(feature = "current")]
-    {
-        config.divergence_check_interval = Some(Duration::from_millis(100));
-    }
+    config.divergence_check_interval = Some(Duration::from_millis(100));
     Ok(Node::start(config, Log::open(directory)?, Account::default(), transport).await?)
 }
 
@@ -75,7 +72,6 @@ async fn answer(node: &Node<Account>, request: &str) -> Result<String> {
     let failed = |error: ProposeError| format!("{:?} {error:?}", error.outcome());
     Ok(match request.split(' ').collect::<Vec<_>>()[..] {
         ["status"] => status(node),
-        #[cfg(feature = "current")]
         ["health"] => format!("{:?}", quorate_raft::Handle::health(node)),
         ["read"] => node.read(Account::describe).await?,
         ["lead"] => node.transfer_leadership(node.id()).await.map(|()| String::new())?,
@@ -92,16 +88,8 @@ async fn answer(node: &Node<Account>, request: &str) -> Result<String> {
 
 fn status(node: &Node<Account>) -> String {
     let status = node.status();
-    let text = format!(
-        "first={} last={} snapshot={} format={}",
-        status.first, status.last.index, status.snapshot.index, status.format_version
-    );
-    #[cfg(feature = "current")]
-    let text = format!(
-        "{text} revision={} bincode={} application={}",
-        status.format_revision,
-        u8::from(status.has_bincode_data),
-        status.application_version
-    );
-    text
+    format!(
+        "first={} last={} snapshot={} application={}",
+        status.first, status.last.index, status.snapshot.index, status.application_version
+    )
 }

@@ -1,4 +1,4 @@
-//! The account as first written. It is built against the releases and against the current crates.
+//! The account as first written. It is built against the last release and against the current crates.
 
 mod server;
 

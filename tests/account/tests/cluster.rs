@@ -6,8 +6,6 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 
-use quorate_raft::Log;
-use quorate_raft::storage::{Entry, Recovered, Snapshot, Storage};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpSocket;
 use tokio::process::{Child, Command};
@@ -42,7 +40,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn command(&self, id: u64, program: &str) -> Command {
+    fn command(&self, id: u64, program: &str) -> Command {
         let mut command = Command::new(program);
         command.arg(id.to_string()).arg(self.dir.path().join(id.to_string())).kill_on_drop(true);
         command.envs(self.migration_panics.then_some(("ACCOUNT_MIGRATION_PANICS", "1")));
@@ -148,14 +146,6 @@ impl Cluster {
     /// The events and errors of all the node's processes.
     pub(crate) fn log(&self, id: u64) -> String {
         fs::read_to_string(self.log_path(id)).unwrap_or_default()
-    }
-
-    /// All that a stopped node has stored. The files cannot be compared, because opening a log writes to it.
-    pub(crate) fn stored(&self, id: u64) -> (Recovered, Option<Snapshot>, Vec<Entry>) {
-        let mut log = Log::open(self.dir.path().join(id.to_string())).unwrap();
-        let recovered = log.recover().unwrap();
-        let entries = log.entries(recovered.before_first.index + 1, recovered.last + 1, usize::MAX).unwrap();
-        (recovered, log.snapshot().unwrap(), entries)
     }
 }
 

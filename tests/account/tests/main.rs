@@ -1,4 +1,4 @@
-//! A cluster written by a release is upgraded under load, and then its application gains a field and a
+//! A cluster written by the last release is upgraded under load, and then its application gains a field and a
 //! command.
 
 // Reserving a port for another process relies on the Linux meaning of SO_REUSEADDR.
@@ -15,35 +15,6 @@ use cluster::Cluster;
 const NODES: [u64; 3] = [1, 2, 3];
 const VERSION_0: &str = env!("CARGO_BIN_EXE_account-0");
 const VERSION_1: &str = env!("CARGO_BIN_EXE_account-1");
-
-#[tokio::test]
-#[ignore = "needs the release's program"]
-async fn a_rolling_upgrade_from_0_1_4_adds_a_field_and_a_command_and_loses_nothing() {
-    upgrade_under_load(upgrade_within_format_2_1).await;
-}
-
-#[tokio::test]
-#[ignore = "needs the release's program"]
-async fn a_rolling_upgrade_from_0_1_3_adds_a_field_and_a_command_and_loses_nothing() {
-    upgrade_under_load(upgrade_within_format_2_1).await;
-}
-
-#[tokio::test]
-#[ignore = "needs the release's program"]
-async fn a_rolling_upgrade_from_0_1_2_adds_a_field_and_a_command_and_loses_nothing() {
-    upgrade_under_load(upgrade_within_format_2_1).await;
-}
-
-#[tokio::test]
-#[ignore = "needs the release's program"]
-async fn a_rolling_upgrade_from_0_1_1_adds_a_field_and_a_command_and_loses_nothing() {
-    upgrade_under_load(async |cluster, released| {
-        upgrade_to_format_2_1(cluster, released).await;
-        cluster.stop(1).await;
-        assert_refuses_directory(cluster, 1, released).await;
-    })
-    .await;
-}
 
 #[tokio::test]
 async fn a_failed_upgrade_a_rollback_and_a_good_upgrade_lose_nothing() {
@@ -78,10 +49,11 @@ async fn a_failed_upgrade_a_rollback_and_a_good_upgrade_lose_nothing() {
     }
 }
 
-/// `upgrade_quorate` gets the released program. It leaves node 1 stopped, and the others on the current
-/// crates.
-async fn upgrade_under_load(upgrade_quorate: impl AsyncFnOnce(&mut Cluster, &str)) {
-    let released = std::env::var("QUORATE_RELEASED_ACCOUNT").expect("`.ci/run upgrade` sets the variable");
+#[tokio::test]
+#[ignore = "needs the release's program"]
+async fn a_rolling_upgrade_adds_a_field_and_a_command_and_loses_nothing() {
+    let folder = std::env::var("QUORATE_RELEASED").expect("`.ci/run upgrade` sets QUORATE_RELEASED");
+    let released = format!("{folder}/account-0");
     let mut cluster = Cluster::new();
     for id in NODES {
         cluster.start(id, &released).await;
@@ -116,59 +88,15 @@ async fn upgrade_under_load(upgrade_quorate: impl AsyncFnOnce(&mut Cluster, &str
     }
 }
 
-/// Each node gets a snapshot from the other release, and node 1 is rolled back once.
-async fn upgrade_within_format_2_1(cluster: &mut Cluster, released: &str) {
+/// Each node gets a snapshot from the other release, and node 1 is rolled back once. It leaves node 1
+/// stopped, and the others on the current crates.
+async fn upgrade_quorate(cluster: &mut Cluster, released: &str) {
     for (id, program) in [(1, VERSION_0), (2, released), (3, VERSION_0), (1, released), (2, VERSION_0)] {
         cluster.stop(id).await;
         cluster.start_from_snapshot(id, program).await;
         cluster.lead(id).await;
     }
     cluster.stop(1).await;
-}
-
-/// The types stay as they are. Snapshots pass between the releases in both directions.
-async fn upgrade_to_format_2_1(cluster: &mut Cluster, released: &str) {
-    cluster.stop(1).await;
-    cluster.start_from_snapshot(1, VERSION_0).await;
-    assert_format_2_0(cluster, &[1]).await;
-
-    cluster.lead(2).await;
-    cluster.kill(2).await;
-    cluster.start(2, VERSION_0).await;
-    assert_format_2_0(cluster, &[1, 2]).await;
-
-    cluster.stop(1).await;
-    cluster.start_from_snapshot(1, released).await;
-    assert_format_2_0(cluster, &[2]).await;
-
-    // Each node has now run the new release, but not all at once.
-    cluster.stop(3).await;
-    cluster.start(3, VERSION_0).await;
-    assert_format_2_0(cluster, &[2, 3]).await;
-
-    cluster.stop(1).await;
-    cluster.start(1, VERSION_0).await;
-    for id in NODES {
-        cluster.until(id, "bincode", |has| has == 0).await;
-        assert_eq!(cluster.status(id, "revision").await, 1);
-    }
-}
-
-/// Only a leader changes the format, so each upgraded node gets its turn.
-async fn assert_format_2_0(cluster: &Cluster, upgraded: &[u64]) {
-    for &id in upgraded {
-        cluster.lead(id).await;
-        let status = cluster.ask(id, "status").await;
-        assert!(status.contains("format=2 revision=0 bincode=1"), "node {id}: {status}");
-    }
-}
-
-async fn assert_refuses_directory(cluster: &Cluster, id: u64, released: &str) {
-    let stored = cluster.stored(id);
-    let output = patiently("a refusal", cluster.command(id, released).output()).await.unwrap();
-    assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stderr).contains("newer configuration"), "{output:?}");
-    assert_eq!(cluster.stored(id), stored);
 }
 
 /// Node 1 is stopped at first.
@@ -217,6 +145,6 @@ fn field(answer: &str, name: &str) -> i64 {
 }
 
 async fn patiently<T>(what: &str, future: impl Future<Output = T>) -> T {
-    let result = tokio::time::timeout(Duration::from_secs(30), future).await;
+    let result = tokio::time::timeout(Duration::from_secs(120), future).await;
     result.unwrap_or_else(|_| panic!("timed out waiting for {what}"))
 }

@@ -1,160 +1,93 @@
-//! Replication throughput beside release 0.1.0.
+//! A node or client that the upgrade tests control. It is built against the last release and against the
+//! current crates, so it may use only what both document.
 //!
-//! The program runs three nodes of each version in turn, on one thread and an in-memory network, and prints
-//! the median wall time per operation. An argument selects the rows that contain it.
+//! It answers the requests on standard input concurrently, and stops gracefully at the end of that input.
 
-use std::pin::Pin;
+mod cluster;
+mod gossip;
+mod leaders;
+mod network;
+mod protocol;
+mod services;
+mod workload;
+
 use std::sync::Arc;
-use std::time::Instant;
 
-use bytes::Bytes;
-use quorate_core::Rng;
-use quorate_transport::MemoryNetwork;
+use async_trait::async_trait;
+use serde_json::json;
+use tokio::sync::mpsc;
 
-/// Performs a client's nth operation on a key.
-type Operate = Arc<dyn Fn(usize, Bytes) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
+use crate::protocol::{Answer, Failure, Request, Role, Settings};
+use crate::workload::Workloads;
 
-fn operate<H: Clone + Send + Sync + 'static, F: Future<Output = ()> + Send + 'static>(
-    handle: H,
-    run: fn(H, usize, Bytes) -> F,
-) -> Operate {
-    Arc::new(move |turn, key| Box::pin(run(handle.clone(), turn, key)))
+type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// What a role does beside its workloads.
+#[async_trait]
+trait Control: Send + Sync {
+    async fn answer(&self, request: Request) -> Answer;
+
+    async fn stop(&self) -> Result;
 }
 
-/// Defines a function that starts a cluster of one version and returns an operation for each node.
-macro_rules! cluster {
-    ($name:ident, $version:ident) => {
-        async fn $name(mode: &str, directory: Option<&std::path::Path>) -> Vec<Operate> {
-            use $version::*;
-            let (network, nodes, mut all) = (MemoryNetwork::new(1.into()), [1_u64, 2, 3], Vec::new());
-            for node in nodes {
-                let transport = Arc::new(network.join(node.into()));
-                macro_rules! start {
-                    ($type:ty, $config:expr) => {
-                        match directory
-                            .map(|directory| directory.join(format!("{}-{node}", stringify!($name))))
-                        {
-                            Some(file) => {
-                                <$type>::start(transport, Redb::open(file).expect("writable"), $config).await
-                            }
-                            None => {
-                                <$type>::start(transport, MemoryStorage::drawn().expect("random"), $config)
-                                    .await
-                            }
-                        }
-                        .expect("a valid configuration")
-                    };
-                }
-                if mode == "single-leader" {
-                    let config = single_leader::Config::new(node, nodes).founded_by(1);
-                    let replica = start!(single_leader::Replica, config);
-                    let leader = all.first().cloned().unwrap_or_else(|| {
-                        operate(replica.clone(), |leader, _, key| async move {
-                            leader.put(key, VALUE).await.map(drop).expect(UP)
-                        })
-                    });
-                    all.push(operate((leader, replica), |(leader, _), turn, key| leader(turn, key)));
-                } else if mode == "multi-leader" {
-                    let peers = nodes.into_iter().filter(|peer| *peer != node);
-                    let site = start!(
-                        multi_leader::Site,
-                        peers.fold(multi_leader::Config::new(node), |config, peer| config.link(peer))
-                    );
-                    all.push(operate(site, |site, _, key| async move {
-                        site.put(key, VALUE).await.map(drop).expect(UP)
-                    }));
-                } else {
-                    let view = View::new(3, nodes.map(|node| Member::new(node.into())));
-                    let (id, keyspace) = (
-                        KeyspaceId::new(1),
-                        if mode == "causal" { Keyspace::CAUSAL } else { Keyspace::LAST_WRITER },
-                    );
-                    let store = start!(
-                        Store,
-                        Config {
-                            start: Start::Found,
-                            ..Config::new(node.into(), view).keyspace(id, keyspace)
-                        }
-                    );
-                    // Half of the operations write.
-                    all.push(match (store.causal(id), store.last_writer(id)) {
-                        (Ok(keys), _) => operate(keys, |keys, turn, key| async move {
-                            let read = keys.get(key.clone()).await.expect(UP);
-                            if turn % 2 == 0 {
-                                keys.put(key, VALUE, &read.context).await.expect(UP);
-                            }
-                        }),
-                        (_, keys) => operate(keys.expect("configured"), |keys, turn, key| async move {
-                            if turn % 2 == 0 {
-                                keys.put(key, VALUE).await
-                            } else {
-                                keys.get(key).await.map(drop)
-                            }
-                            .expect(UP)
-                        }),
-                    });
-                }
-            }
-            all
-        }
-    };
-}
-
-cluster!(ours, current);
-cluster!(peer, v0_1_0);
-
-/// Microseconds per operation.
-#[expect(clippy::disallowed_methods, reason = "a benchmark measures real time")]
-async fn measure(nodes: &[Operate], clients: usize, operations: usize, seed: usize) -> f64 {
-    let (started, mut tasks) = (Instant::now(), tokio::task::JoinSet::new());
-    for client in 0..clients {
-        let (operate, mut rng) =
-            (nodes[client % nodes.len()].clone(), Rng::from_seed((seed * clients + client) as u64));
-        tasks.spawn(async move {
-            for turn in 0..operations / clients {
-                operate(turn, format!("key-{:08}", rng.index(10_000)).into()).await;
-            }
-        });
-    }
-    tasks.join_all().await;
-    started.elapsed().as_secs_f64() * 1e6 / (operations / clients * clients) as f64
-}
-
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
+struct Program {
+    control: Box<dyn Control>,
+    workloads: Workloads,
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() {
-    let only = std::env::args().nth(1).unwrap_or_default();
-    for mode in ["last-writer", "causal", "single-leader", "multi-leader"] {
-        for (storage, clients, operations) in
-            [("memory", 1, 4_000), ("memory", 256, 15_000), ("redb", 256, 4_000)]
-        {
-            let name = format!("replication/{mode}/{storage}/clients={clients}");
-            if !name.contains(&only) {
-                continue;
+async fn main() -> Result {
+    tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
+    let settings = std::env::args().nth(1).ok_or("usage: upgrade-node SETTINGS")?;
+    let settings: Settings = serde_json::from_str(&settings)?;
+    let mut lines = input_lines();
+    let program = Arc::new(start(&settings).await?);
+    while let Some(line) = lines.recv().await {
+        let (number, request): (u64, Request) = serde_json::from_str(&line)?;
+        let program = Arc::clone(&program);
+        tokio::spawn(async move {
+            let answer = program.answer(request).await;
+            println!("{}", json!([number, answer]));
+        });
+    }
+    program.control.stop().await
+}
+
+fn input_lines() -> mpsc::UnboundedReceiver<String> {
+    let (sender, receiver) = mpsc::unbounded_channel();
+    std::thread::spawn(move || {
+        std::io::stdin().lines().map_while(std::io::Result::ok).try_for_each(|line| sender.send(line))
+    });
+    receiver
+}
+
+async fn start(settings: &Settings) -> Result<Program> {
+    match settings.role {
+        Role::ClusterNode => cluster::start_node(settings).await,
+        Role::ClusterClient => cluster::start_client(settings).await,
+        Role::SingleLeader => leaders::start_replica(settings).await,
+        Role::MultiLeader => leaders::start_site(settings).await,
+        Role::Gossip => gossip::start(settings).await,
+    }
+}
+
+impl Program {
+    async fn answer(&self, request: Request) -> Answer {
+        match request {
+            Request::Workloads => Ok(json!(self.workloads.guarantees())),
+            Request::Write { workload, key, count } => {
+                self.workloads.get(&workload)?.write(key, count).await.map(to_json)
             }
-            let temporary = tempfile::tempdir().expect("a temporary directory");
-            let directory = (storage == "redb").then(|| temporary.path());
-            let clusters = [ours(mode, directory).await, peer(mode, directory).await];
-            let mut times = [Vec::new(), Vec::new()];
-            for turn in 0..TURNS {
-                for (cluster, times) in clusters.iter().zip(&mut times) {
-                    times.push(measure(cluster, clients, operations, turn).await);
-                }
-            }
-            // Neighbouring turns see the same load from other programs.
-            let ratios = times[0].iter().zip(&times[1]).map(|(ours, peer)| peer / ours).collect();
-            let ([ours, peer], ratio) = (times.map(median), median(ratios));
-            println!(
-                "versus {name} ours={ours:.2} peer={peer:.2} peer_name=quorate-0.1.0 unit=us/op ratio={ratio:.2}"
-            );
+            Request::Read { workload, key } => self.workloads.get(&workload)?.read(key).await.map(to_json),
+            request => self.control.answer(request).await,
         }
     }
 }
 
-const TURNS: usize = 25;
-const VALUE: &[u8] = &[7; 100];
-const UP: &str = "all nodes are up";
+fn to_json(value: impl serde::Serialize) -> serde_json::Value {
+    json!(value)
+}
+
+fn unsupported(request: &Request) -> Answer {
+    Err(Failure::Wrong(format!("this role does not answer {request:?}")))
+}

@@ -1,3 +1,0 @@
-pub(crate) mod leaderless;
-mod multi_leader;
-mod single_leader;
