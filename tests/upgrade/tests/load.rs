@@ -30,6 +30,9 @@ pub(crate) enum Calls {
     Writes,
 }
 
+/// Selects the processes through which an audit reads a key.
+type ChooseReaders = fn(&[Arc<Process>], usize) -> Vec<Arc<Process>>;
+
 pub(crate) struct Load {
     /// Whether to run the workload with this name.
     is_selected: fn(&str) -> bool,
@@ -155,7 +158,7 @@ impl Load {
         self.audit_with(|processes, _| processes.to_vec()).await;
     }
 
-    async fn audit_with(&self, readers: fn(&[Arc<Process>], usize) -> Vec<Arc<Process>>) {
+    async fn audit_with(&self, readers: ChooseReaders) {
         let audits = self.workloads.values().map(async |workload| {
             let (processes, keys) = {
                 let state = workload.state.lock().unwrap();
