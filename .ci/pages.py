@@ -1,6 +1,7 @@
-"""Finds the links and anchors of Markdown pages."""
+"""Finds the links, anchors and examples of Markdown pages."""
 
 import re
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -29,6 +30,16 @@ def links(text: str) -> Iterator[re.Match[str]]:
 
 def targets(text: str) -> list[str]:
     return [link[1] for link in links(text)]
+
+
+def first_example(readme: Path) -> tuple[str, str]:
+    """A README's install lines, and the program that they must be enough for."""
+    text = readme.read_text()
+    install = re.search(r"^```sh\n([^`]*?^cargo add .*?)^```$", text, re.M | re.S)
+    code = re.search(r"^```rust\S*\n(.*?)^```$", text, re.M | re.S)
+    if not install or not code:
+        sys.exit(f"{readme} needs an sh block of `cargo add` lines and a rust block")
+    return install[1], code[1]
 
 
 def anchors(page: Path) -> set[str]:
