@@ -78,25 +78,6 @@ def path_dependencies(packages: list[Package], tree: Path = ROOT, without: Colle
     return lines
 
 
-def third_party_dependencies(packages: list[Package]) -> str:
-    """Manifest lines for the registry dependencies of `packages`, with each feature that one of them enables."""
-    features: dict[str, set[str]] = {}
-    versions: dict[str, str] = {}
-    defaults: set[str] = set()
-    for dependency in (dependency for package in packages for dependency in package["dependencies"]):
-        if dependency["source"] and dependency["target"] in (None, "cfg(unix)"):
-            name = dependency["name"]
-            versions.setdefault(name, dependency["req"])
-            features.setdefault(name, set()).update(dependency["features"])
-            if dependency["uses_default_features"]:
-                defaults.add(name)
-    return "".join(
-        f"{name} = {{ version = '{version}', default-features = {str(name in defaults).lower()}, "
-        f"features = {sorted(features[name])} }}\n"
-        for name, version in versions.items()
-    )
-
-
 def project(name: str, dependencies: str = "", main: str = "fn main() {}\n") -> Path:
     """Creates a package in a workspace of its own. It starts from our lock file and profile, to reuse artifacts."""
     path = TARGET / "ci/outside" / name
@@ -110,12 +91,3 @@ def project(name: str, dependencies: str = "", main: str = "fn main() {}\n") -> 
     )
     shutil.copy(ROOT / "Cargo.lock", path)
     return path
-
-
-def add_member(path: Path, name: str, manifest: str) -> None:
-    """Adds a package to the workspace of a `project`. Unless the manifest names a library, it has an empty one."""
-    (path / name / "src").mkdir(parents=True)
-    (path / name / "src/lib.rs").touch()
-    (path / name / "Cargo.toml").write_text(f'[package]\nname = "{name}"\nedition = "2024"\n{manifest}')
-    root = path / "Cargo.toml"
-    root.write_text(root.read_text().replace("members = [", f'members = ["{name}", ', 1))
