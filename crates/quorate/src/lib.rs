@@ -74,7 +74,6 @@
 //! [transport module]: crate::transport
 //! [`wal`]: crate::wal
 //! [`quorate-admin`]: #repository
-//! [`quorate-check`]: #repository
 //!
 #![doc = include_str!("../README.md")]
 #![doc = "\n<style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>"]

@@ -10,7 +10,6 @@
 //! [operations]: manual::operations
 //! [start]: manual::operations#start-a-cluster
 //! [undetected]: manual::operations#what-cannot-be-detected
-//! [`AnswerTimes`]: status::AnswerTimes
 //! [`Builder::failure_detector`]: Builder::failure_detector
 //! [`Builder::seed`]: Builder::seed
 //! [`client::Client`]: client::Client
@@ -29,7 +28,6 @@
 //! [`LastWriter::typed`]: keyspace::LastWriter::typed
 //! [`Level`]: Level
 //! [`level::Sloppy`]: level::Sloppy
-//! [`Levels`]: level::Levels
 //! [`protocol::Node`]: protocol::Node
 //! [`Redb`]: storage::Redb
 //! [`Register`]: keyspace::Register
@@ -40,10 +38,8 @@
 //! [`Store::add_node`]: Store::add_node
 //! [`Store::backup`]: Store::backup
 //! [`Store::backup_whole_store`]: Store::backup_whole_store
-//! [`Store::change`]: Store::change
 //! [`Store::ready`]: Store::ready
 //! [`Store::remove_node`]: Store::remove_node
-//! [`Store::repair`]: Store::repair
 //! [`Token`]: session::Token
 //! [`Typed`]: keyspace::Typed
 //! [`View`]: View

@@ -70,6 +70,4 @@ pub use server::Server;
 pub use server::trial::check_split;
 pub use types::config::Config;
 pub use types::error::{Error, StartError};
-#[doc(hidden)]
-pub use types::shard::Released;
-pub use types::shard::{Context, Shard};
+pub use types::shard::{Context, Released, Shard};

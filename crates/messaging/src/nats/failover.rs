@@ -1,7 +1,7 @@
 //! A client that is replaced when its server goes silent.
 //!
-//! async-nats sends no pings while it has other things to send, and waits without a limit for the
-//! greeting of a server that is frozen. So a new client has to take over.
+//! async-nats keeps a silent server for several pings, and may then try the same one again. So a new client
+//! takes over.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -82,7 +82,6 @@ impl Link for Client {
         self.connection_state() == State::Connected
     }
 
-    // A command would tell too, but each one delays the client's next ping.
     fn is_closed(&self) -> bool {
         let room = self.clone().poll_ready_unpin(&mut Context::from_waker(Waker::noop()));
         matches!(room, Poll::Ready(Err(_)))

@@ -92,8 +92,8 @@ pub struct Config {
     /// The service that the group belongs to, for logs and metrics.
     #[cfg_attr(not(feature = "driver"), allow(dead_code))]
     pub(crate) service: Option<String>,
-    /// The initial voters of a new cluster, usually set by [`Config::members`]. The cluster forms only when
-    /// all of them are running.
+    /// The initial voters of a new cluster, usually set by [`Config::members`]. In format 2, the cluster
+    /// forms only when all of them are running.
     pub bootstrap: Option<Membership>,
     /// Addresses to pass to the transport, usually set by [`Config::members`]. An address set by a
     /// membership change takes precedence. At most 512 bytes each.

@@ -288,8 +288,8 @@ pub trait Command: Send + Sized + 'static {
     #[doc(hidden)]
     const TRANSCODE: Option<Transcode> = None;
 
-    /// Recognizes the output of `encode`, if `encode_self_describing` replaces that.
-    #[doc(hidden)]
+    /// Recognizes the output of `encode`, if `encode_self_describing` replaces that. Only
+    /// serde commands have two encodings, so leave it unset.
     const IS_BINCODE: Option<fn(&[u8]) -> bool> = None;
 
     /// Whether `apply` keeps no slice of a command. It is then decoded with [`decode`](Command::decode),

@@ -80,8 +80,7 @@ pub trait Shard: Default + Serialize + DeserializeOwned + Send + Sync + 'static 
         let _ = (versions, context);
     }
 
-    /// Reads the ranges of the example store of release 0.1.1.
-    #[doc(hidden)]
+    /// Reads the ranges of the example store of release 0.1.1. Leave it unset for any other state.
     const RELEASED: Option<Released<Self>> = None;
 }
 
