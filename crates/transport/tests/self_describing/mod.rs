@@ -1,5 +1,6 @@
 //! `SelfDescribing`: what round-trips, which changes to a type it survives, its limits and its digest.
 
+mod aliases;
 mod changes;
 mod digest;
 mod dropped;

@@ -40,7 +40,6 @@ pub(super) fn find(
     let ignored = std::mem::take(&mut dropped.fields);
     let mut comparison = Comparison {
         stored,
-        kept,
         before,
         after,
         ignored,
@@ -63,7 +62,6 @@ pub(super) fn find(
 
 struct Comparison<'a> {
     stored: &'a [u8],
-    kept: &'a [u8],
     before: FieldCounts<'a>,
     after: FieldCounts<'a>,
     /// The names that the decoder has seen ignored.
@@ -167,7 +165,9 @@ impl<'a> Comparison<'a> {
                 .filter(|(site, gained)| {
                     gained.with_data + with_data >= before.count_with_data(**site) + tally.with_data
                 })
-                .filter(|(gained, _)| !dropped.is_upgrade || self.may_hold_values_of(**gained, site))
+                .filter(|(site, _)| {
+                    !dropped.is_upgrade || samples.iter().any(|it| !self.accepts_copy(it, site.1))
+                })
                 .any(|(site, _)| {
                     is_ambiguous || samples.iter().any(|it| self.fits(it, site.1) != Some(false))
                 })
@@ -187,16 +187,6 @@ impl<'a> Comparison<'a> {
                 unset.take(SUSPECTS_MAX).any(|name| self.fits(sample, name) == Some(true));
         }
         !is_lost
-    }
-
-    /// Whether `gained` has as many new non-empty values as `lost` has given up. An exact schema counts empty
-    /// values as data, but a new field that stays empty is no alias of one that was not.
-    fn may_hold_values_of(&self, gained: Site<'a>, lost: Site<'a>) -> bool {
-        let non_empty = |bytes: &'a [u8]| {
-            let counts = FieldCounts::of(bytes, &BTreeSet::new(), Emptiness::IsNoData).ok()?;
-            Some(counts.count_with_data(gained) + counts.count_with_data(lost))
-        };
-        non_empty(self.kept) >= non_empty(self.stored)
     }
 
     /// A copy of the stored value in which no usual type accepts this field. It wraps the field's value
@@ -219,12 +209,19 @@ impl<'a> Comparison<'a> {
         field_counts.is_ok_and(|field_counts| field_counts.has_shapes_of(&self.after))
     }
 
-    /// Whether `name` and the sample's name are aliases. Serde refuses a struct that has one field twice.
+    /// Whether `name` and the sample's name are aliases.
     fn is_same_field(&self, sample: &Sample, name: &str) -> bool {
+        self.fits(sample, name) == Some(true)
+            && self.accepts_copy(sample, "")
+            && !self.accepts_copy(sample, name)
+    }
+
+    /// Whether the type accepts the sample's value once more under `name`. It does not if the two names are
+    /// aliases, because serde refuses a struct that has one field twice.
+    fn accepts_copy(&self, sample: &Sample, name: &str) -> bool {
         let (head, tail) = self.stored.split_at(sample.value.end);
         let value = &self.stored[sample.value.clone()];
-        let accepts_copy = |name: &str| (self.user_type.decodes)(&[head, &text(name), value, tail].concat());
-        self.fits(sample, name) == Some(true) && accepts_copy("") && !accepts_copy(name)
+        (self.user_type.decodes)(&[head, &text(name), value, tail].concat())
     }
 
     /// Whether the type would read the value under this name. The stored name becomes the value of an unknown
