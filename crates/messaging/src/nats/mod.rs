@@ -127,7 +127,9 @@ async fn dial(servers: &[ServerAddr], violations: &Violations) -> Result<Client,
     let limit = if servers.len() > 1 { HANDSHAKE_TIMEOUT } else { CONNECT_TIMEOUT };
     loop {
         attempts += 1;
-        match open(servers, ConnectOptions::new().ping_interval(PING_INTERVAL), violations, limit).await {
+        // The client's own limit includes the greeting, and must not end the wait first.
+        let options = ConnectOptions::new().ping_interval(PING_INTERVAL).connection_timeout(2 * limit);
+        match open(servers, options, violations, limit).await {
             Err((ConnectErrorKind::Io, _)) if attempts < servers.len() => {}
             Err((ConnectErrorKind::TimedOut, _)) if started.elapsed() + limit < CONNECT_TIMEOUT => {}
             result => return result,
@@ -172,6 +174,7 @@ fn connect_error((kind, source): ConnectFailure) -> Error {
         ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {
             Error::Refused(source.into())
         }
+        ConnectErrorKind::Configuration => Error::Invalid { field: "urls", reason: source.to_string() },
         _ => Error::Unavailable { outcome: Outcome::NotDone, source: source.into() },
     }
 }
