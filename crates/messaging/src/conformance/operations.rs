@@ -49,9 +49,7 @@ async fn attach_keeps_a_topics_settings(fixture: Fixture) -> Result<()> {
     topic.group_with("old", delivery.clone()).await?;
     assert_eq!(topic.attach_group("old").await?.config().await?, delivery);
     assert_eq!(topic.attach_group("new").await?.config().await?, GroupConfig::default());
-    let broker = Arc::clone(&fixture.broker);
-    let result =
-        Queue::<u32>::open_with(broker, fixture.name, TopicConfig::default(), GroupConfig::default()).await;
+    let result = Queue::<u32>::attach(Arc::clone(&fixture.broker), fixture.name).await;
     assert!(matches!(result, Err(Error::Conflict { field: "retention", .. })), "{result:?}");
     assert_eq!(topic.config().await?, fixture.config);
     Ok(())
@@ -59,7 +57,9 @@ async fn attach_keeps_a_topics_settings(fixture: Fixture) -> Result<()> {
 
 async fn refused_open_changes_nothing(fixture: Fixture) -> Result<()> {
     let queue = fixture.queue::<u32>(ordered()).await?;
-    let result = Queue::<u32>::attach(Arc::clone(&fixture.broker), fixture.name).await;
+    let broker = Arc::clone(&fixture.broker);
+    let result =
+        Queue::<u32>::open_with(broker, fixture.name, TopicConfig::default(), GroupConfig::default()).await;
     assert!(matches!(result, Err(Error::Conflict { field: "order", .. })), "{result:?}");
     assert_eq!((queue.topic().config().await?, queue.group().config().await?), (fixture.config, ordered()));
     Ok(())

@@ -4,7 +4,7 @@
 //! Under an exact schema each result must be right or a clear refusal, and no legal change may be refused.
 //! The types are described at run time, and their serde code does what a derived one would.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::RwLock;
 
@@ -92,8 +92,10 @@ impl<'de, const PROGRAM: usize, const VERSION: u32> Visitor<'de> for State<PROGR
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
         let fields = types(PROGRAM).fields;
+        let mut seen = BTreeSet::new();
         while let Some(name) = map.next_key::<String>()? {
             match fields.iter().find(|field| field.name == name || field.alias == Some(&name)) {
+                Some(field) if !seen.insert(field.id) => return Err(de::Error::duplicate_field(field.name)),
                 Some(field) => _ = self.0.insert(field.id, map.next_value()?),
                 None => _ = map.next_value::<IgnoredAny>()?,
             }
