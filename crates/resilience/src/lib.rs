@@ -172,5 +172,8 @@ pub use quorate_core::{Outcome, Time};
 pub use rate::Rate;
 #[doc(no_inline)]
 pub use rate_limit::KeyedLimiter;
+#[cfg(feature = "tokio")]
+#[doc(no_inline)]
+pub use retry::retry;
 #[doc(inline)]
 pub use retry::{Failure, RetryBudget, RetryPolicy};

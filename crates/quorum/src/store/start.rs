@@ -213,7 +213,7 @@ impl Builder {
     /// fail immediately instead of timing out.
     ///
     /// ```
-    /// # use quorate_quorum::*;
+    /// # use quorate_quorum::{*, view::Member};
     /// use quorate_failure_detector::FailureDetector;
     /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let node = NodeId::new(1);
