@@ -8,7 +8,6 @@ use quorate_postgres::cqrs::{
     self, Aggregate, CommandOptions, Error, EventStore, MemoryView, Projection, Projector, Repository,
     StreamId,
 };
-use quorate_postgres::messaging::Queue;
 use quorate_postgres::{Inbox, Postgres, View};
 use quorate_test_support::postgres::Server;
 use serde::{Deserialize, Serialize};
@@ -221,7 +220,7 @@ async fn unpolled_calls_return_their_connection() {
     suspend(pool, "prune", Inbox::new(&postgres, "inbox").prune(PATIENCE)).await;
 
     let broker = postgres.broker();
-    let queue = Queue::<u32>::attach(broker.clone(), "jobs").await.unwrap();
+    let queue = crate::jobs(&postgres).await;
     let group = queue.group().name();
     suspend(pool, "topic_config", broker.topic_config("jobs")).await;
     suspend(pool, "stats", broker.stats("jobs", group)).await;

@@ -32,7 +32,7 @@ async fn behind_an_address(server: &Server) -> (Address, PgPool, Postgres) {
 async fn what_a_failover_has_lost_names_nothing_on_the_new_primary() {
     let server = Server::start();
     let (address, pool, postgres) = behind_an_address(&server).await;
-    let queue = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
+    let queue = crate::jobs(&postgres).await;
     until(&pool, "SELECT count(*) FROM quorate.checked_server").await;
     let standby = server.standby();
     standby.promote();

@@ -108,8 +108,7 @@ async fn a_new_group_misses_nothing_that_is_published_outside_a_transaction() {
 #[ignore = "needs PostgreSQL"]
 async fn calls_share_transactions_also_behind_a_lock_that_concerns_all_or_one() {
     let (_server, pool, postgres) = start().await;
-    let (queue, store) =
-        (Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap(), postgres.event_store());
+    let (queue, store) = (crate::jobs(&postgres).await, postgres.event_store());
     let (streams, event) = (
         Vec::from_iter((0..256).map(|id| StreamId::new("diary", &id.to_string()).unwrap())),
         [Noted("note".into())],

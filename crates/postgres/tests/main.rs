@@ -16,6 +16,8 @@ mod transactions;
 
 use std::time::Duration;
 
+use quorate_postgres::messaging::Queue;
+use quorate_postgres::messaging::settings::{GroupConfig, TopicConfig};
 use quorate_postgres::{Config, Postgres};
 use quorate_test_support::postgres::Server;
 use sqlx::PgPool;
@@ -28,6 +30,11 @@ async fn start() -> (Server, PgPool, Postgres) {
     let pool = PgPool::connect(&server.url()).await.unwrap();
     let postgres = Postgres::open(&pool).await.unwrap();
     (server, pool, postgres)
+}
+
+/// A queue whose group exists already. `Queue::attach` would create the group at its first use.
+async fn jobs(postgres: &Postgres) -> Queue<u32> {
+    Queue::open_with(postgres.broker(), "jobs", TopicConfig::default(), GroupConfig::default()).await.unwrap()
 }
 
 fn config(change: impl FnOnce(&mut Config)) -> Config {
