@@ -18,7 +18,8 @@ fn lost<T: Serialize + DeserializeOwned>(
     let mut dropped = quorate_core::schema::Dropped::new(Schema::lenient().removed(removed));
     assert!(CODEC.decode_noting::<T>(&bytes, &mut dropped).is_ok());
     for field in &dropped.fields {
-        let error = CODEC.decode_checked::<T>(&bytes, Schema::exact().removed(removed)).err().unwrap();
+        let result = CODEC.decode_checked::<T>(&bytes, Schema::exact().removed(removed));
+        let Err(error) = result else { panic!("an exact schema accepts `{field}`") };
         assert!(error.to_string().contains(&format!("`{}`", field.escape_debug())), "{error}");
     }
     dropped.fields.into_iter().collect()
