@@ -1,9 +1,9 @@
 //! Hybrid logical clocks (Kulkarni, Demirbas, Madappa, Avva and Leone 2014, "Logical Physical Clocks").
 
 mod clock;
+mod stamp;
 mod unique;
 
 pub use clock::{BoundProposal, HybridClock, HybridConfig};
-#[doc(inline)]
-pub use quorate_causality::HybridStamp;
+pub use stamp::HybridStamp;
 pub use unique::UniqueStamp;

@@ -43,6 +43,9 @@ extern crate std;
 pub mod bounded;
 mod causal;
 mod config;
+mod dot;
+mod dotted;
+mod error;
 pub mod guide;
 pub mod hybrid;
 pub mod lamport;
@@ -52,18 +55,12 @@ mod serial;
 pub mod source;
 mod sync;
 mod tree;
-
-use quorate_causality::wire;
+pub mod vector;
+mod wire;
 
 /// Causal broadcast: messages, limits and the results of receiving.
 pub mod delivery {
     pub use crate::causal::{CausalConfig, CausalMessage, Missing, Received, Refused};
-}
-
-/// Vector clocks and version vectors (Parker et al. 1983; Fidge 1988; Mattern 1989).
-pub mod vector {
-    #[doc(inline)]
-    pub use quorate_causality::{Causality, Retired, VectorClock, VersionVector};
 }
 
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.
@@ -71,12 +68,12 @@ pub mod vector {
 pub use bounded::BoundedClock;
 #[doc(alias("causal broadcast", "causal delivery", "CBCAST"))]
 pub use causal::CausalBuffer;
+pub use dot::Dot;
+#[doc(alias("DVV", "DVVSet", "dotted version vector", "siblings", "multi-value register"))]
+pub use dotted::DottedSet;
+pub use error::Error;
 #[doc(inline, alias("HLC", "hybrid logical clock"))]
 pub use hybrid::HybridClock;
-#[doc(inline, alias("DVV", "DVVSet", "dotted version vector", "siblings", "multi-value register"))]
-pub use quorate_causality::DottedSet;
-#[doc(inline)]
-pub use quorate_causality::{Dot, Error};
 pub use quorate_core::{NodeId, Outcome, StoreId, Time};
 #[cfg(feature = "std")]
 #[doc(inline)]

@@ -1,16 +1,108 @@
 //! Physical time sources.
 
+use alloc::boxed::Box;
+#[cfg(target_has_atomic = "ptr")]
+use alloc::sync::Arc;
 use core::future::Future;
 use core::time::Duration;
 
-#[doc(inline)]
-pub use quorate_causality::TimeSource;
-#[cfg(feature = "std")]
-#[doc(inline)]
-pub use quorate_causality::WallSource;
 use quorate_core::Time;
 
 use crate::sync::{Ordering, PaddedAtomic};
+
+/// A source of physical time, in nanoseconds since an epoch that the source defines.
+///
+/// [`now`](Self::now) must be monotonic across threads: after a backward step it holds its value until the
+/// clock catches up. [`reading`](Self::reading) is the raw value, for callers such as `HybridClock` that
+/// handle steps themselves. A monotonic clock only needs to implement `now`.
+pub trait TimeSource {
+    /// Returns the current time, no earlier than any previous result.
+    fn now(&self) -> Time;
+
+    /// Returns the raw clock value, which may go backwards.
+    fn reading(&self) -> Time {
+        self.now()
+    }
+}
+
+macro_rules! forward {
+    ($($pointer:ty),*) => {$(
+        impl<S: TimeSource + ?Sized> TimeSource for $pointer {
+            #[inline]
+            fn now(&self) -> Time {
+                (**self).now()
+            }
+
+            #[inline]
+            fn reading(&self) -> Time {
+                (**self).reading()
+            }
+        }
+    )*};
+}
+
+forward!(&S, Box<S>);
+#[cfg(target_has_atomic = "ptr")]
+forward!(Arc<S>);
+
+/// The system's wall clock, in nanoseconds since the Unix epoch.
+///
+/// Leap seconds follow the operating system. Dates before 1970 read as zero. `now` costs one atomic operation
+/// more than `reading`.
+#[doc(alias("wall clock", "system clock"))]
+#[cfg(feature = "std")]
+#[cfg_attr(docsrs, doc(cfg(feature = "std")))]
+#[derive(Debug)]
+pub struct WallSource {
+    latest: PaddedAtomic,
+}
+
+#[cfg(feature = "std")]
+impl WallSource {
+    /// Creates a source that reads the system's wall clock.
+    pub fn new() -> Self {
+        Self { latest: PaddedAtomic::new(0) }
+    }
+}
+
+#[cfg(feature = "std")]
+impl Default for WallSource {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+#[cfg(feature = "std")]
+impl TimeSource for WallSource {
+    fn now(&self) -> Time {
+        raise_latest(&self.latest, self.reading())
+    }
+
+    #[inline]
+    fn reading(&self) -> Time {
+        let (seconds, nanos) = wall();
+        Time::from_nanos(seconds.saturating_mul(NANOS_PER_SECOND).saturating_add(nanos))
+    }
+}
+
+/// Seconds and nanoseconds since the start of 1970; zero before.
+#[cfg(all(feature = "std", unix))]
+#[inline]
+fn wall() -> (u64, u64) {
+    let time = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);
+    match u64::try_from(time.tv_sec) {
+        // The type of the nanoseconds differs between platforms; they are never negative.
+        Ok(seconds) => (seconds, time.tv_nsec as u64),
+        Err(_) => (0, 0),
+    }
+}
+
+#[cfg(all(feature = "std", not(unix)))]
+#[expect(clippy::disallowed_methods, reason = "this is where the wall clock enters")]
+fn wall() -> (u64, u64) {
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    (since.as_secs(), u64::from(since.subsec_nanos()))
+}
 
 /// The system's monotonic clock, in nanoseconds since this source was created.
 ///
@@ -175,3 +267,6 @@ fn raise_latest(latest: &PaddedAtomic, reading: Time) -> Time {
     let nanos = reading.as_nanos();
     Time::from_nanos(latest.fetch_max(nanos, Ordering::Relaxed).max(nanos))
 }
+
+#[cfg(feature = "std")]
+const NANOS_PER_SECOND: u64 = 1_000_000_000;

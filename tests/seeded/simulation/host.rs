@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join;
-use quorate_causality::TimeSource;
+use quorate_clocks::source::TimeSource;
 use quorate_core::{NodeId, Rng, Time};
 use quorate_discovery::registry::{Client, Server};
 use quorate_discovery::{Discovery, Instance, Registration, Watch};

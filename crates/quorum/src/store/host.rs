@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_causality::TimeSource;
+use quorate_clocks::source::TimeSource;
 use quorate_core::{NodeId, Time};
 use quorate_driver::handle::Publisher;
 use quorate_driver::network::Network;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use futures_util::future::BoxFuture;
-use quorate_causality::{TimeSource, WallSource};
+use quorate_clocks::source::{TimeSource, WallSource};
 use quorate_core::{Liveness, Time};
 use quorate_storage::error::StartError;
 use quorate_storage::internal::shared::SharedStorage;

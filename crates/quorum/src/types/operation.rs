@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_causality::VersionVector;
+use quorate_clocks::VersionVector;
 use quorate_core::Time;
 use quorate_storage::Key;
 

@@ -13,7 +13,7 @@ pub(crate) use duplicates::{find_write, visible_siblings, write_id, write_ids};
 pub(crate) use stored::{SUFFIX_BYTES, Stored};
 
 use bytes::{Bytes, BytesMut};
-use quorate_causality::DottedSet;
+use quorate_clocks::DottedSet;
 use quorate_core::Time;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 

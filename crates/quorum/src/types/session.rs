@@ -7,7 +7,8 @@ mod frozen;
 mod version;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_causality::{HybridStamp, VersionVector};
+use quorate_clocks::VersionVector;
+use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::StoreId;
 use quorate_storage::Key;
 use quorate_storage::error::WireError;

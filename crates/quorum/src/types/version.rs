@@ -1,6 +1,6 @@
 //! Timestamps, tags and ballots, which order the writes to a key.
 
-use quorate_causality::HybridStamp;
+use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::{StoreId, Time};
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;

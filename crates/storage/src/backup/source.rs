@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_causality::{TimeSource, WallSource};
+use quorate_clocks::source::{TimeSource, WallSource};
 use quorate_core::StoreId;
 use quorate_core::internal::fs::NewFile;
 use quorate_transport::NodeIdentity;

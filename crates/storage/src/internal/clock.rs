@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use quorate_causality::HybridStamp;
+use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::Time;
 
 /// A sans-IO hybrid logical clock. Its timestamps increase, also across restarts, and stay close to the wall

@@ -9,7 +9,7 @@
 //! the first replica is silent, a second one is asked, and the write may get two dots. Its write ID then
 //! identifies the duplicate.
 
-use quorate_causality::{DottedSet, VersionVector};
+use quorate_clocks::{DottedSet, VersionVector};
 use quorate_core::StoreId;
 
 use super::pending::{Pending, Phase};

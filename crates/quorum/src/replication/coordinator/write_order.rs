@@ -14,7 +14,7 @@
 //! Between the two rounds, a client can read the write and overwrite it, and then sees it again. A session
 //! rules that out, so its write asks for the timestamps first, and is sent only once.
 
-use quorate_causality::HybridStamp;
+use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::NodeId;
 
 use super::pending::{Pending, Phase};

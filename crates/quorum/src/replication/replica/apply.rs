@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_causality::{DottedSet, Error as ClockError, HybridStamp, VersionVector};
+use quorate_clocks::hybrid::HybridStamp;
+use quorate_clocks::{DottedSet, Error as ClockError, VersionVector};
 use quorate_core::{NodeId, StoreId, Time};
 use quorate_storage::Key;
 use quorate_storage::internal::wire::Reader;

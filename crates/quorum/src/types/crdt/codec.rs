@@ -2,7 +2,7 @@
 //! 4-byte count.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_causality::{Dot, VersionVector};
+use quorate_clocks::{Dot, VersionVector};
 use quorate_core::StoreId;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
@@ -20,7 +20,8 @@ impl State {
         out.put_i128_le(self.compacted.sum);
         out.put_u32_le(self.updated);
         put_list(out, self.clock.iter(), |(writer, count), out| {
-            put_dot(&Dot::of(writer, count), out);
+            out.put_u128_le(writer.get());
+            out.put_u64_le(count);
             out.put_i128_le(self.sum_of(writer));
         });
         put_list(out, &self.removed, put_dot);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::{Bytes, BytesMut};
-use quorate_causality::Dot;
+use quorate_clocks::Dot;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 

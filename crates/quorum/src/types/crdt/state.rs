@@ -17,7 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_causality::{Dot, VersionVector};
+use quorate_clocks::{Dot, VersionVector};
 use quorate_core::{StoreId, Time};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
-use quorate_causality::HybridStamp;
+use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::{StoreId, Time};
 use quorate_storage::internal::wire::Reader;
 

@@ -1,7 +1,7 @@
 //! A change to a set, map or counter.
 
 use bytes::Bytes;
-use quorate_causality::Dot;
+use quorate_clocks::Dot;
 
 use super::state::Entry;
 use super::{DataType, Fields, Members};

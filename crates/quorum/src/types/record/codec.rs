@@ -1,7 +1,8 @@
 //! The encoding of a record, which is both stored and sent.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_causality::{DottedSet, HybridStamp};
+use quorate_clocks::DottedSet;
+use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::{StoreId, Time};
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;

@@ -4,7 +4,7 @@
 //! may do so. A write ID identifies the duplicates, and a replacing write remembers that ID so that a late
 //! duplicate does not reappear.
 
-use quorate_causality::{Dot, DottedSet};
+use quorate_clocks::{Dot, DottedSet};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Sibling;

@@ -1,6 +1,7 @@
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_causality::{DottedSet, HybridStamp, VersionVector};
+use quorate_clocks::hybrid::HybridStamp;
+use quorate_clocks::{DottedSet, VersionVector};
 use quorate_core::StoreId;
 use quorate_storage::{Key, KeyspaceId};
 use xxhash_rust::xxh3::xxh3_64;

@@ -1,7 +1,8 @@
 //! The encoding of a causal context, which a client passes from a read to its next write.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_causality::{HybridStamp, VersionVector};
+use quorate_clocks::VersionVector;
+use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::StoreId;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;

@@ -1,7 +1,7 @@
 //! The bytes of the session tokens that release 0.1.3 writes. A change needs a new format version.
 
 use bytes::Bytes;
-use quorate_causality::HybridStamp;
+use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::StoreId;
 use quorate_storage::{Key, KeyspaceId};
 

@@ -1,5 +1,6 @@
 use bytes::Bytes;
-use quorate_causality::{HybridStamp, VersionVector};
+use quorate_clocks::VersionVector;
+use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::StoreId;
 use quorate_storage::KeyspaceId;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
-use quorate_causality::HybridStamp;
+use quorate_clocks::hybrid::HybridStamp;
 
 use super::{Reader, ReaderExt, WireError, Writer};
 use crate::types::error::Refusal;

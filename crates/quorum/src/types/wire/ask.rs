@@ -1,7 +1,7 @@
 //! The encoding of a coordinator's request to a replica.
 
 use bytes::{BufMut, BytesMut};
-use quorate_causality::VersionVector;
+use quorate_clocks::VersionVector;
 use quorate_core::{NodeId, StoreId};
 
 use super::{Reader, ReaderExt, WireError, Writer};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_causality::{TimeSource, WallSource};
+use quorate_clocks::source::{TimeSource, WallSource};
 use quorate_core::{BootId, Core, HasOutcome, NodeId, Time};
 use quorate_driver::handle::{self, Publisher, Unhealthy, Watch};
 use quorate_driver::network::Network;

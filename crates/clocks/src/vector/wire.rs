@@ -28,8 +28,7 @@ impl VersionVector {
         Ok(vector)
     }
 
-    #[doc(hidden)]
-    pub fn write_to(&self, out: &mut Vec<u8>) {
+    pub(crate) fn write_to(&self, out: &mut Vec<u8>) {
         put_varint(out, self.len() as u64);
         for ((actor, _), (_, count)) in self.iter().zip(self.0.iter()) {
             put_store(out, actor);
@@ -37,8 +36,7 @@ impl VersionVector {
         }
     }
 
-    #[doc(hidden)]
-    pub fn read_from(reader: &mut Reader<'_>) -> Result<Self, Error> {
+    pub(crate) fn read_from(reader: &mut Reader<'_>) -> Result<Self, Error> {
         let len = reader.count(17, Self::ACTORS_MAX)?;
         let mut entries = Entries::with_capacity(len);
         for _ in 0..len {

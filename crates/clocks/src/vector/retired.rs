@@ -192,8 +192,7 @@ impl Retired {
     }
 
     /// Raises the existing entries of listed actors to their final counts.
-    #[doc(hidden)]
-    pub fn complete(&self, vector: &mut VersionVector) {
+    pub(crate) fn complete(&self, vector: &mut VersionVector) {
         let (actors, counts) = vector.0.both_mut();
         for (actor, count) in actors.iter().zip(counts) {
             *count = join(*count, self.actors.0.count(*actor));

@@ -9,42 +9,42 @@ use quorate_core::{StoreId, wire};
 use crate::Error;
 
 /// Adds the type's name and the offset to a reader's errors.
-pub struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     what: &'static str,
     input: wire::Reader<&'a [u8]>,
 }
 
 impl<'a> Reader<'a> {
-    pub fn new(what: &'static str, bytes: &'a [u8]) -> Self {
+    pub(crate) fn new(what: &'static str, bytes: &'a [u8]) -> Self {
         Self { what, input: wire::Reader::new(bytes) }
     }
 
-    pub fn malformed(&self, reason: &'static str) -> Error {
+    pub(crate) fn malformed(&self, reason: &'static str) -> Error {
         Error::Malformed { what: self.what, offset: self.input.offset(), reason }
     }
 
-    pub fn take(&mut self, count: usize) -> Result<&'a [u8], Error> {
+    pub(crate) fn take(&mut self, count: usize) -> Result<&'a [u8], Error> {
         self.input.bytes(count).map_err(|error| self.explain(error))
     }
 
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         self.input.array().map_err(|error| self.explain(error))
     }
 
-    pub fn u64(&mut self) -> Result<u64, Error> {
+    pub(crate) fn u64(&mut self) -> Result<u64, Error> {
         self.array().map(u64::from_be_bytes)
     }
 
-    pub fn store(&mut self) -> Result<StoreId, Error> {
+    pub(crate) fn store(&mut self) -> Result<StoreId, Error> {
         self.array().map(|bytes| StoreId::new(u128::from_be_bytes(bytes)))
     }
 
-    pub fn varint(&mut self) -> Result<u64, Error> {
+    pub(crate) fn varint(&mut self) -> Result<u64, Error> {
         self.input.varint().map_err(|error| self.explain(error))
     }
 
     /// Reads an element count and checks that the input can hold that many elements of `least` bytes.
-    pub fn count(&mut self, least: usize, limit: usize) -> Result<usize, Error> {
+    pub(crate) fn count(&mut self, least: usize, limit: usize) -> Result<usize, Error> {
         let claimed = self.varint()?;
         match usize::try_from(claimed) {
             Ok(count) if count > limit => Err(self.malformed("a count above the limit")),
@@ -53,7 +53,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub fn finish(self) -> Result<(), Error> {
+    pub(crate) fn finish(self) -> Result<(), Error> {
         self.input.finish().map_err(|error| self.explain(error))
     }
 
@@ -68,7 +68,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Parses the text form of two values around a separator.
-pub fn parse_pair<A: FromStr, B: FromStr>(
+pub(crate) fn parse_pair<A: FromStr, B: FromStr>(
     text: &str,
     separator: char,
     what: &'static str,
@@ -79,10 +79,10 @@ pub fn parse_pair<A: FromStr, B: FromStr>(
     Ok((first.parse().map_err(|_| malformed(0))?, second.parse().map_err(|_| malformed(first.len() + 1))?))
 }
 
-pub fn put_varint(out: &mut Vec<u8>, value: u64) {
+pub(crate) fn put_varint(out: &mut Vec<u8>, value: u64) {
     write_varint(value, |byte| out.push(byte));
 }
 
-pub fn put_store(out: &mut Vec<u8>, store: StoreId) {
+pub(crate) fn put_store(out: &mut Vec<u8>, store: StoreId) {
     out.extend_from_slice(&store.get().to_be_bytes());
 }

@@ -314,17 +314,15 @@ impl VersionVector {
     }
 
     /// Whether the actor has an entry, which may be only a retirement mark.
-    #[doc(hidden)]
     #[inline]
-    pub fn has_entry(&self, actor: StoreId) -> bool {
+    pub(crate) fn has_entry(&self, actor: StoreId) -> bool {
         self.0.find(actor.get()).is_ok()
     }
 
     /// The entries from `start` on that count more events than `known` does, in one pass over both vectors.
     /// Each item has the entry's index, its last event, and the count in `known`.
     #[inline]
-    #[doc(hidden)]
-    pub fn beyond<'a>(
+    pub(crate) fn beyond<'a>(
         &'a self,
         known: &'a Self,
         start: usize,

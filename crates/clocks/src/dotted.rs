@@ -6,8 +6,9 @@ use core::fmt;
 
 use quorate_core::StoreId;
 
+use crate::vector::Retired;
 use crate::wire::{Reader, put_varint};
-use crate::{Causality, Dot, Error, Retired, VersionVector};
+use crate::{Causality, Dot, Error, VersionVector};
 
 /// A dotted version vector set: the concurrent values (siblings) of one key, with their causal context.
 ///

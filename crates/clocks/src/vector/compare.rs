@@ -53,8 +53,7 @@ impl Causality {
     /// The relation in which the first lacks something of the second (`less`), the second of the first
     /// (`greater`), both or neither. Its number has a bit for each.
     #[inline]
-    #[doc(hidden)]
-    pub const fn of(less: bool, greater: bool) -> Self {
+    pub(crate) const fn of(less: bool, greater: bool) -> Self {
         // Matching on the discriminant compiles without branches.
         match less as u8 | (greater as u8) << 1 {
             0 => Self::Equal,

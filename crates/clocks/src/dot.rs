@@ -28,8 +28,7 @@ impl Dot {
 
     /// Creates a dot whose counter is known to be in range.
     #[inline]
-    #[doc(hidden)]
-    pub const fn of(actor: StoreId, counter: u64) -> Self {
+    pub(crate) const fn of(actor: StoreId, counter: u64) -> Self {
         debug_assert!(counter > 0 && counter <= COUNT_MAX, "a counter out of range");
         Self { actor, counter }
     }

@@ -1,10 +1,10 @@
-//! The error type of this crate and of `quorate-clocks`.
+//! The crate's error type.
 
 use core::time::Duration;
 
 use quorate_core::{Outcome, StoreId, Time};
 
-use crate::HybridStamp;
+use crate::hybrid::HybridStamp;
 
 /// An error from a clock, vector, set or causal buffer.
 ///
