@@ -35,12 +35,18 @@ pub trait Checkable {
     fn check(&self) -> Result<(), InvalidConfig>;
 }
 
-/// A config field, its rejected value and the values that it allows.
+/// Why a config is refused: a field with its rejected value and the values that it allows, or a field that
+/// [conflicts](Self::conflict) with something outside the config.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct InvalidConfig {
     field: Cow<'static, str>,
-    value: String,
-    allowed: String,
+    problem: Problem,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Problem {
+    OutOfRange { value: String, allowed: String },
+    Conflict(String),
 }
 
 impl InvalidConfig {
@@ -50,7 +56,19 @@ impl InvalidConfig {
         value: impl fmt::Debug,
         allowed: impl fmt::Display,
     ) -> Self {
-        Self { field: field.into(), value: format!("{value:?}"), allowed: allowed.to_string() }
+        let problem = Problem::OutOfRange { value: format!("{value:?}"), allowed: allowed.to_string() };
+        Self { field: field.into(), problem }
+    }
+
+    /// Rejects a field that contradicts something outside the config, such as the stored data. `reason` says
+    /// what differs and how to correct it. [`value`](Self::value) and [`allowed`](Self::allowed) are empty.
+    ///
+    /// ```
+    /// let error = quorate_core::InvalidConfig::conflict("node", "the storage belongs to node 2");
+    /// assert_eq!(error.to_string(), "invalid config: `node`: the storage belongs to node 2");
+    /// ```
+    pub fn conflict(field: impl Into<Cow<'static, str>>, reason: impl fmt::Display) -> Self {
+        Self { field: field.into(), problem: Problem::Conflict(reason.to_string()) }
     }
 
     /// Checks one rule.
@@ -80,18 +98,30 @@ impl InvalidConfig {
 
     /// The rejected value, as text.
     pub fn value(&self) -> &str {
-        &self.value
+        match &self.problem {
+            Problem::OutOfRange { value, .. } => value,
+            Problem::Conflict(_) => "",
+        }
     }
 
     /// The allowed range, as text.
     pub fn allowed(&self) -> &str {
-        &self.allowed
+        match &self.problem {
+            Problem::OutOfRange { allowed, .. } => allowed,
+            Problem::Conflict(_) => "",
+        }
     }
 }
 
 impl fmt::Display for InvalidConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "invalid config: `{}` is {}; allowed: {}", self.field, self.value, self.allowed)
+        let field = &self.field;
+        match &self.problem {
+            Problem::OutOfRange { value, allowed } => {
+                write!(f, "invalid config: `{field}` is {value}; allowed: {allowed}")
+            }
+            Problem::Conflict(reason) => write!(f, "invalid config: `{field}`: {reason}"),
+        }
     }
 }
 

@@ -31,6 +31,9 @@ mod rng;
 #[doc(hidden)]
 pub mod schema;
 #[cfg(feature = "alloc")]
+#[cfg_attr(docsrs, doc(cfg(feature = "alloc")))]
+pub mod seed;
+#[cfg(feature = "alloc")]
 #[doc(hidden)]
 pub mod svg;
 #[doc(hidden)]

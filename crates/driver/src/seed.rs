@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_core::NodeId;
+pub use quorate_core::internal::seed::ADDRESSES_MAX;
+pub use quorate_core::seed::{Autopilot, Seed};
 use quorate_transport::Transport;
 use quorate_transport::error::{AddressError, Refusal};
 use tokio::time::Instant;
@@ -248,8 +250,6 @@ fn is_ipv4(address: &str) -> Option<bool> {
     address.parse().ok().map(|address: SocketAddr| address.is_ipv4())
 }
 
-/// A new cluster forms from at most this many addresses. Resolvers cut longer answers.
-pub const ADDRESSES_MAX: usize = 31;
 /// The most addresses that one lookup adds.
 const LISTED_MAX: usize = 128;
 /// What Debian's `/etc/hosts` gives the host's own name.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 pub use quorate_core::{Checkable, InvalidConfig};
-use quorate_storage::internal::config::{Broken, first_broken};
+use quorate_storage::internal::config::first_broken;
 
 use super::conflicts::Conflicts;
 use super::scope::Scope;
@@ -112,7 +112,7 @@ impl Config {
         self.idle.saturating_add(backoff).min(self.idle.saturating_add(self.resend_after).saturating_mul(2))
     }
 
-    pub(crate) fn validate(&self) -> Result<(), Broken> {
+    pub(crate) fn validate(&self) -> Result<(), InvalidConfig> {
         let milli = Duration::from_millis(1);
         first_broken(&[
             ("links", &self.links, !self.links.contains_key(&self.node), "must not include this site"),
@@ -162,7 +162,7 @@ impl Config {
 
 impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
-        Ok(self.validate()?)
+        self.validate()
     }
 }
 

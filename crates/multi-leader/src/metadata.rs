@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_clocks::VersionVector;
 use quorate_core::{BootId, NodeId, StoreId};
-use quorate_storage::error::{ConfigError, WireError};
+use quorate_storage::error::{InvalidConfig, WireError};
 use quorate_storage::internal::checksum::Location;
 use quorate_storage::internal::outbox::{key_number, number_key};
 use quorate_storage::internal::wire::Reader;
@@ -44,8 +44,8 @@ pub fn change_conflicts(storage: &mut dyn Storage, conflicts: Conflicts) -> Resu
     if recovered.state(STATE_IDENTITY).is_none() {
         return Ok(());
     }
-    let mut identity = read(&recovered, STATE_IDENTITY, Identity::read).map_err(|error| {
-        StorageError::Damaged { what: "the site's identity".to_owned(), reason: error.reason.to_owned() }
+    let mut identity = read(&recovered, STATE_IDENTITY, Identity::read).map_err(|_| {
+        StorageError::Damaged { what: "the site's identity".to_owned(), reason: CORRUPT.to_owned() }
     })?;
     identity.keeps_siblings = conflicts.keeps_siblings();
     storage.write(&[identity.write()])?;
@@ -108,8 +108,9 @@ pub(crate) struct Metadata {
 
 impl Metadata {
     /// Checks the stored state against the configuration and begins a new epoch.
-    pub(crate) fn open(config: &Config, recovered: &Recovered, boot: BootId) -> Result<Self, ConfigError> {
-        let source = restored::source(&recovered.states).map_err(|_| UNFINISHED)?;
+    pub(crate) fn open(config: &Config, recovered: &Recovered, boot: BootId) -> Result<Self, InvalidConfig> {
+        let source = restored::source(&recovered.states)
+            .map_err(|_| InvalidConfig::conflict("recovered", UNFINISHED))?;
         let is_format_1 = recovered.state(STATE_IDENTITY).is_none();
         let mut metadata = if is_format_1 {
             Self::read_format_1(config, recovered, source.unwrap_or(recovered.store))?
@@ -127,12 +128,12 @@ impl Metadata {
             return Err(owner::wrong_node(config.node, Some(identity.node)));
         }
         if identity.keeps_siblings != config.policy().keeps_siblings() && counts.changes > 0 {
-            return Err(OTHER_POLICY);
+            return Err(InvalidConfig::conflict("conflicts", OTHER_POLICY));
         }
         identity.keeps_siblings = config.policy().keeps_siblings();
         if counts.writes > identity.writes_before {
             let own = VersionVector::from_counts([(identity.epochs.current, counts.writes)]);
-            knowledge.learn(&Scope::everything(), &own.map_err(|_| CORRUPT)?);
+            knowledge.learn(&Scope::everything(), &own.map_err(|_| corrupt())?);
         }
         identity.writes_before = counts.writes;
         identity.epochs.begin(recovered.store, boot, counts.changes);
@@ -152,7 +153,7 @@ impl Metadata {
     }
 
     /// Empty storage is format 1 too. `store` was the origin of its writes.
-    fn read_format_1(config: &Config, recovered: &Recovered, store: StoreId) -> Result<Self, ConfigError> {
+    fn read_format_1(config: &Config, recovered: &Recovered, store: StoreId) -> Result<Self, InvalidConfig> {
         owner::bind(STATE_OWNER, recovered.state(STATE_OWNER), config.node)?;
         let mut counts = Counts::default();
         if let Some(stored) = recovered.state(STATE_COUNTS) {
@@ -160,11 +161,11 @@ impl Metadata {
             counts = parse(with_keys.into(), Counts::read)?;
         }
         let knowledge = recovered.state(STATE_KNOWLEDGE).map(Knowledge::from_bytes).transpose();
-        let knowledge = knowledge.map_err(|_| CORRUPT)?.unwrap_or_default();
+        let knowledge = knowledge.map_err(|_| corrupt())?.unwrap_or_default();
         let mut evicted = Evicted::default();
         if counts.last_evicted > 0 {
             evicted.all = knowledge.of_any_key();
-            evicted.all.raise(store, counts.writes).map_err(|_| CORRUPT)?;
+            evicted.all.raise(store, counts.writes).map_err(|_| corrupt())?;
         }
         let mut identity = Identity {
             node: config.node,
@@ -183,7 +184,7 @@ impl Metadata {
         config: &Config,
         recovered: &Recovered,
         is_format_1: bool,
-    ) -> Result<(), ConfigError> {
+    ) -> Result<(), InvalidConfig> {
         for (key, stored) in &recovered.links {
             let node = key_number(key).map(NodeId::new);
             let value =
@@ -312,31 +313,28 @@ fn read<T>(
     recovered: &Recovered,
     name: StateName,
     decode: impl FnOnce(&mut Reader) -> Result<T, WireError>,
-) -> Result<T, ConfigError> {
+) -> Result<T, InvalidConfig> {
     let value = recovered.state(name).and_then(|stored| Location::from(name).verify(stored));
-    parse(value.ok_or(CORRUPT)?, decode)
+    parse(value.ok_or_else(corrupt)?, decode)
 }
 
 fn parse<T>(
     value: Bytes,
     decode: impl FnOnce(&mut Reader) -> Result<T, WireError>,
-) -> Result<T, ConfigError> {
+) -> Result<T, InvalidConfig> {
     let mut reader = Reader::new(value);
-    decode(&mut reader).and_then(|value| reader.finish().map(|()| value)).map_err(|_| CORRUPT)
+    decode(&mut reader).and_then(|value| reader.finish().map(|()| value)).map_err(|_| corrupt())
 }
 
-const CORRUPT: ConfigError = ConfigError {
-    field: "recovered",
-    reason: "stored metadata is corrupt or from a newer version; restore a backup or start with empty storage",
-};
-const UNFINISHED: ConfigError = ConfigError {
-    field: "recovered",
-    reason: "the restore did not finish; restore the backup again into empty storage",
-};
-const OTHER_POLICY: ConfigError = ConfigError {
-    field: "conflicts",
-    reason: "differs from the policy of the stored records; restore the setting or call `change_conflicts`",
-};
+fn corrupt() -> InvalidConfig {
+    InvalidConfig::conflict("recovered", CORRUPT)
+}
+
+const CORRUPT: &str =
+    "stored metadata is corrupt or from a newer version; restore a backup or start with empty storage";
+const UNFINISHED: &str = "the restore did not finish; restore the backup again into empty storage";
+const OTHER_POLICY: &str =
+    "differs from the policy of the stored records; restore the setting or call `change_conflicts`";
 
 #[cfg(test)]
 mod tests {

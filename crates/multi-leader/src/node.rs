@@ -8,8 +8,7 @@ use std::hash::{Hash, Hasher};
 
 use quorate_clocks::VersionVector;
 use quorate_core::{BootId, Core, Fingerprint, NodeId, Time};
-use quorate_storage::error::ConfigError;
-use quorate_storage::internal::config::Broken;
+use quorate_storage::error::InvalidConfig;
 use quorate_storage::internal::outbox::ReadResult;
 use quorate_storage::io::Finished;
 
@@ -59,8 +58,13 @@ impl Node {
     ///
     /// Fails if the configuration is invalid, or the recovered state is corrupt, another node's, or written
     /// under another conflict policy.
-    pub fn new(config: Config, recovered: &Recovered, boot: BootId, now: Time) -> Result<Self, ConfigError> {
-        config.validate().map_err(Broken::logged)?;
+    pub fn new(
+        config: Config,
+        recovered: &Recovered,
+        boot: BootId,
+        now: Time,
+    ) -> Result<Self, InvalidConfig> {
+        config.validate()?;
         let mut metadata = Metadata::open(&config, recovered, boot)?;
         let checkpoints = std::mem::take(&mut metadata.checkpoints);
         let lost_checkpoint = metadata.lost_checkpoint;

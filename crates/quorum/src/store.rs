@@ -29,6 +29,7 @@ mod verify;
 
 mod members;
 
+mod address_book;
 mod commands;
 mod conflicts;
 mod detector;
@@ -41,7 +42,6 @@ mod metrics;
 mod outage;
 pub(crate) mod remote;
 pub(crate) mod scan;
-mod seeds;
 mod server;
 mod session;
 #[cfg(feature = "typed")]

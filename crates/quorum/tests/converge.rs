@@ -276,7 +276,7 @@ fn a_hint_that_outlives_deletions_is_refused() {
     config.tombstones_after = config.hints.life + config.operation_max;
     let start = |config: Config| Node::new(config, Recovered::default(), BootId::new(1), 1, Time::ZERO);
     assert_eq!(
-        start(config.clone()).expect_err("a hint could bring back what was deleted").field,
+        start(config.clone()).expect_err("a hint could bring back what was deleted").field(),
         "hints.life"
     );
     config.tombstones_after += Duration::from_secs(1);

@@ -143,7 +143,7 @@ async fn a_leader_releases_its_storage_and_resumes_after_a_restart() {
     disk.fail_next_sync();
     assert_eq!(node.put("a", "3").await, Err(Error::Stopped));
     let wrong = Replica::start(join(&network, 2), storage(2), config).await;
-    assert!(matches!(wrong, Err(StartError::Config(error)) if error.field == "node"));
+    assert!(matches!(wrong, Err(StartError::Config(error)) if error.field() == "node"));
 }
 
 /// An oversized message would block all later ones.
@@ -153,10 +153,10 @@ async fn limits_beyond_those_of_the_transport_are_refused() {
     config.body_max = 1 << 20;
     let network = MemoryNetwork::with_config(ClusterId::new(1), config);
     let replica = Replica::start(join(&network, 1), storage(1), Config::new(1, [1, 2]).founded_by(1)).await;
-    assert!(matches!(replica, Err(StartError::Config(error)) if error.field == "entry_bytes_max"));
+    assert!(matches!(replica, Err(StartError::Config(error)) if error.field() == "entry_bytes_max"));
     let mut config = multi_leader::Config::new(1).conflicts(Conflicts::LastWriter).link(2);
     let site = Site::start(join(&network, 1), storage(1), config.clone()).await;
-    assert!(matches!(site, Err(StartError::Config(error)) if error.field == "record_bytes_max"));
+    assert!(matches!(site, Err(StartError::Config(error)) if error.field() == "record_bytes_max"));
     (config.value_bytes_max, config.record_bytes_max) = (1000, 1500);
     let site = Site::start(join(&network, 1), storage(1), config.conflicts(Conflicts::Keep)).await.unwrap();
     let seen = site.read("key").await.unwrap();
@@ -320,25 +320,24 @@ async fn a_single_node_works_with_the_defaults_and_a_missing_log_is_reported() {
     alone.put("a", "1").await.unwrap();
     assert_eq!(alone.get("a").await, Ok(text("1")));
     let stranger = Replica::start(join(&network, 2), storage(2), Config::new(2, [2, 3]).founded_by(7)).await;
-    assert!(matches!(stranger, Err(StartError::Config(error)) if error.field == "start"));
+    assert!(matches!(stranger, Err(StartError::Config(error)) if error.field() == "start"));
     let unfounded = Replica::start(join(&network, 3), storage(3), Config::new(3, [2, 3])).await.unwrap();
     assert_eq!(unfounded.promote(Promotion::Forced).await, Err(Error::Unfounded));
     assert_eq!(unfounded.get("a").await, Err(Error::Unfounded));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rejected_start_logs_the_values() {
-    let warnings = Warnings::capture();
+async fn a_rejected_start_gives_the_values() {
     let network = MemoryNetwork::new(ClusterId::new(1));
     let config = |node| Config::new(node, 1..=3).founded_by(1);
     let disk = storage(2);
     Replica::start(join(&network, 2), disk.clone(), config(2)).await.unwrap().shutdown().await;
-    assert!(Replica::start(join(&network, 3), disk, config(3)).await.is_err());
-    assert!(warnings.contains("this is node 3, the storage's node is 2"));
+    let error = Replica::start(join(&network, 3), disk, config(3)).await.unwrap_err().to_string();
+    assert!(error.contains("this is node 3, the storage's node is 2"), "{error}");
 
     let small = Config { batch_bytes_max: 17, ..config(1) };
-    assert!(Replica::start(join(&network, 1), storage(1), small).await.is_err());
-    assert!(warnings.contains("invalid `batch_bytes_max`: must be 1 KiB or more (got 17)"));
+    let error = Replica::start(join(&network, 1), storage(1), small).await.unwrap_err();
+    assert_eq!(error.to_string(), "invalid config: `batch_bytes_max` is 17; allowed: 1 KiB or more");
 }
 
 /// The configured mode would have preserved the write.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 pub use quorate_core::{Checkable, InvalidConfig};
-use quorate_storage::internal::config::{Broken, first_broken};
+use quorate_storage::internal::config::first_broken;
 
 /// Configuration of one node of a single-leader group.
 ///
@@ -127,7 +127,7 @@ impl Config {
         (self.idle + self.resend_after) * (1 << resends.min(3))
     }
 
-    pub(crate) fn validate(&self) -> Result<(), Broken> {
+    pub(crate) fn validate(&self) -> Result<(), InvalidConfig> {
         let milli = Duration::from_millis(1);
         let enough = self.replicas() <= self.others();
         first_broken(&[
@@ -160,7 +160,7 @@ impl Config {
     }
 
     /// Checks the rule that applies only to a node without a log.
-    pub(crate) fn validate_start(&self) -> Result<(), Broken> {
+    pub(crate) fn validate_start(&self) -> Result<(), InvalidConfig> {
         let is_member = match self.start {
             Start::Found { leader } => self.members.contains(&leader),
             Start::Join => true,
@@ -173,7 +173,7 @@ impl Config {
 impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         self.validate()?;
-        Ok(self.validate_start()?)
+        self.validate_start()
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{NodeId, StoreId};
 use quorate_storage::Write;
-use quorate_storage::error::{ConfigError, WireError};
+use quorate_storage::error::{InvalidConfig, WireError};
 use quorate_storage::internal::checksum::Location;
 use quorate_storage::internal::owner;
 use quorate_storage::internal::wire::Reader;
@@ -102,7 +102,7 @@ impl Metadata {
     }
 
     /// Checks that the storage is this node's, and returns the entry that says so.
-    pub(crate) fn bind(&self, node: NodeId) -> Result<Option<Bytes>, ConfigError> {
+    pub(crate) fn bind(&self, node: NodeId) -> Result<Option<Bytes>, InvalidConfig> {
         // Format 1 names only the leader.
         if self.state.has_led && self.state.leader != Some(node) {
             return Err(owner::wrong_node(node, self.state.leader));
@@ -113,7 +113,7 @@ impl Metadata {
         })
     }
 
-    pub(crate) fn log(&self, recovered: &Recovered) -> Result<Log, ConfigError> {
+    pub(crate) fn log(&self, recovered: &Recovered) -> Result<Log, InvalidConfig> {
         let mut log = Log::new(self.base.clone());
         // A log that is being erased need not be complete.
         let entries = if self.sync == SyncState::Clearing { &[] } else { &recovered.log[..] };
@@ -121,7 +121,7 @@ impl Metadata {
         for (index, epoch, len) in entries.iter().skip_while(|(index, ..)| *index <= self.base.mark.index) {
             if log.push_known(*epoch, *len) != *index {
                 let reason = "the stored log has a gap; rejoin with empty storage";
-                return Err(ConfigError { field: "recovered", reason });
+                return Err(InvalidConfig::conflict("recovered", reason));
             }
         }
         Ok(log)

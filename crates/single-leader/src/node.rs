@@ -9,8 +9,7 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use quorate_core::{BootId, Core, Fingerprint, Time};
-use quorate_storage::error::ConfigError;
-use quorate_storage::internal::config::Broken;
+use quorate_storage::error::InvalidConfig;
 use quorate_storage::internal::outbox::ReadResult;
 use quorate_storage::internal::restored;
 use quorate_storage::io::{Finished, Urgency};
@@ -64,9 +63,14 @@ impl Node {
     /// # Errors
     ///
     /// Fails if the configuration is invalid, or the recovered state is another node's or cannot be decoded.
-    pub fn new(config: Config, recovered: &Recovered, boot: BootId, now: Time) -> Result<Self, ConfigError> {
-        config.validate().map_err(Broken::logged)?;
-        let invalid = |field, reason| ConfigError { field, reason };
+    pub fn new(
+        config: Config,
+        recovered: &Recovered,
+        boot: BootId,
+        now: Time,
+    ) -> Result<Self, InvalidConfig> {
+        config.validate()?;
+        let invalid = |field: &'static str, reason: &str| InvalidConfig::conflict(field, reason);
         let source = restored::source(&recovered.states).map_err(|_| {
             invalid("recovered", "the restore did not finish; restore into empty storage again")
         })?;
@@ -77,9 +81,7 @@ impl Node {
         let Metadata { state, sync, group, migration, .. } = metadata;
         let is_new = state.history.get() == 0;
         if is_new {
-            config.validate_start().map_err(|Broken { error, value }| {
-                error.logged(format_args!("got {value} and members {:?}", config.members))
-            })?;
+            config.validate_start()?;
         }
         let store = recovered.store;
         let settings = Settings::of(&config);

@@ -5,10 +5,8 @@ mod start;
 #[cfg(feature = "driver")]
 mod stop;
 
-use std::fmt;
-
+pub use quorate_core::InvalidConfig;
 use quorate_core::Outcome;
-use thiserror::Error;
 
 #[cfg(feature = "driver")]
 pub use self::{start::StartError, stop::StopReason};
@@ -38,32 +36,4 @@ impl WireError {
     }
 }
 
-/// An invalid configuration.
-///
-/// With the `driver` feature, a node that fails to start also logs the rejected values through `tracing`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("invalid `{field}`: {reason}")]
-pub struct ConfigError {
-    /// The invalid field, or `recovered` if the stored state is unusable.
-    pub field: &'static str,
-    /// Why it is invalid.
-    pub reason: &'static str,
-}
-
-impl ConfigError {
-    /// Always [`Outcome::NotDone`].
-    pub const fn outcome(&self) -> Outcome {
-        Outcome::NotDone
-    }
-
-    /// Logs the error with the rejected values, for which the type has no field.
-    #[cfg_attr(not(feature = "driver"), expect(unused_variables, reason = "only drivers have `tracing`"))]
-    #[doc(hidden)]
-    pub fn logged(self, values: fmt::Arguments<'_>) -> Self {
-        #[cfg(feature = "driver")]
-        tracing::error!(target: crate::internal::LOG_TARGET, "node not started: {self} ({values})");
-        self
-    }
-}
-
-quorate_core::impl_has_outcome!(ConfigError, WireError, crate::StorageError);
+quorate_core::impl_has_outcome!(WireError, crate::StorageError);

@@ -1,6 +1,4 @@
-//! The syntax and the defaults that Raft's `Seed` and the leaderless store's `Seed` have in common.
-//!
-//! The two types stay apart, because each has public fields that the other's config files must reject.
+//! The syntax, the limits and the defaults of a seed.
 
 use core::time::Duration;
 
@@ -12,6 +10,8 @@ pub fn split_addresses(list: &str) -> impl Iterator<Item = &str> {
         .filter(|address| !address.is_empty())
 }
 
+/// A new cluster forms from at most this many addresses. Resolvers cut longer answers.
+pub const ADDRESSES_MAX: usize = 31;
 /// The default of `Seed::size`.
 pub const SIZE: usize = 3;
 /// The default of `Seed::stale_max`.

@@ -44,7 +44,7 @@ async fn a_backup_is_restored_for_its_own_node_only() {
     restore(&path, &mut disk).unwrap();
     let elsewhere = MemoryNetwork::new(ClusterId::new(1));
     let other_node = start(&elsewhere, 2, copy(&disk)).await;
-    assert!(matches!(other_node, Err(StartError::Config(error)) if error.field == "node"));
+    assert!(matches!(other_node, Err(StartError::Config(error)) if error.field() == "node"));
     let mut interrupted = copy(&disk);
     interrupted.write(&[Write::State { name: StateName(0xff01), value: vec![0].into() }]).unwrap();
     let interrupted = start(&elsewhere, 1, interrupted).await;

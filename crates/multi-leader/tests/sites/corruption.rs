@@ -90,7 +90,7 @@ fn each_flipped_bit_of_the_metadata_stops_the_start() {
             recovered.states[index] = state;
             let started = Node::new(last_writer(1), &recovered, BootId::new(1), Time::ZERO);
             assert_eq!(
-                started.err().map(|error| error.field),
+                started.as_ref().err().map(|error| error.field()),
                 Some("recovered"),
                 "{:?}",
                 recovered.states[index]
@@ -200,6 +200,6 @@ fn format_1_storage_with_a_link_to_this_node_is_another_nodes() {
     let checkpoint = [&2u128.to_le_bytes()[..], &[1, 0, 0, 0], &[0; 10]].concat();
     writes.push(set(LINKS, 2u64.to_be_bytes().to_vec().into(), Some(checkpoint.into())));
     let disk = disk_with(store, &writes);
-    assert_eq!(open(last_writer(2).link(1), &disk, 0).unwrap_err().field, "node");
+    assert_eq!(open(last_writer(2).link(1), &disk, 0).unwrap_err().field(), "node");
     assert!(open(last_writer(1).link(2), &disk, 0).is_ok());
 }

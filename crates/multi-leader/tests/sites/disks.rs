@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, StoreId, Time};
 use quorate_multi_leader::protocol::{Input, Node, Output, Recovered, Reply, Request, RequestId};
 use quorate_multi_leader::{Config, Error, Event};
-use quorate_storage::error::ConfigError;
+use quorate_storage::error::InvalidConfig;
 use quorate_storage::{Key, KeyspaceId, SimulatedStorage, StateName, Storage, Write};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -76,7 +76,7 @@ pub(super) fn flip(disk: &SimulatedStorage, keyspace: u32, (key, value): &(Bytes
     disk.clone().write(&[set(keyspace, key.clone(), None), set(keyspace, moved, Some(value))]).unwrap();
 }
 
-pub(super) fn open(config: Config, disk: &SimulatedStorage, boot: u64) -> Result<Node, ConfigError> {
+pub(super) fn open(config: Config, disk: &SimulatedStorage, boot: u64) -> Result<Node, InvalidConfig> {
     Node::new(config, &Recovered::read(disk).unwrap(), BootId::new(boot), Time::ZERO)
 }
 

@@ -122,7 +122,7 @@ impl Operator {
 
     fn expect_refusal(&self, at: u64, disk: &SimulatedStorage, field: &str) -> Result<(), Violation> {
         match open(self.configs[at as usize - 1].clone(), disk, 0) {
-            Err(error) if error.field == field => Ok(()),
+            Err(error) if error.field() == field => Ok(()),
             other => Err(Violation::new("wrong storage is refused", format!("{field}: {:?}", other.err()))),
         }
     }

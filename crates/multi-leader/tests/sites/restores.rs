@@ -162,10 +162,10 @@ fn storage_with_records_is_bound_to_its_conflict_policy() {
     bench.wait(1);
     assert!(open(keep(), &disk, 1).is_ok());
     bench.ask(1, put("key", "value")).unwrap();
-    assert_eq!(open(keep(), &disk, 1).unwrap_err().field, "conflicts");
+    assert_eq!(open(keep(), &disk, 1).unwrap_err().field(), "conflicts");
     change_conflicts(&mut disk, Conflicts::Keep).unwrap();
     assert!(open(keep(), &disk, 1).is_ok());
-    assert_eq!(open(last_writer(1), &disk, 1).unwrap_err().field, "conflicts");
+    assert_eq!(open(last_writer(1), &disk, 1).unwrap_err().field(), "conflicts");
 }
 
 #[test]
@@ -233,5 +233,5 @@ fn a_site_does_not_start_without_a_conflict_policy() {
     let config = Config::new(1).link(2);
     assert_eq!(config.check().unwrap_err().field(), "conflicts");
     let disk = SimulatedStorage::new(StoreId::new(1));
-    assert_eq!(open(config, &disk, 1).unwrap_err().field, "conflicts");
+    assert_eq!(open(config, &disk, 1).unwrap_err().field(), "conflicts");
 }

@@ -91,7 +91,6 @@ async fn each_protocol_with_a_seed_names_the_missing_method() {
     let store =
         || Store::builder(transport(), MemoryStorage::random().unwrap(), quorum::Config::for_node(ONE));
     assert_names_dial(store().seed(quorum::Seed::new(SEED, 3)).start().await);
-    assert_names_dial(store().seeds(["memory:2"]).start().await);
 
     let inner = MemoryNetwork::new(ClusterId::new(1)).join(ONE);
     let advertising = Arc::new(Bare { address: inner.advertised_address(), inner });

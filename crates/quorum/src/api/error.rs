@@ -1,7 +1,7 @@
 //! Errors of operations, procedures and starts.
 
 pub use quorate_core::{HasOutcome, InvalidConfig, Outcome};
-pub use quorate_storage::error::{ConfigError, WireError};
+pub use quorate_storage::error::WireError;
 #[cfg(feature = "driver")]
 pub use quorate_storage::error::{StartError, StopReason};
 

@@ -14,11 +14,10 @@ mod states;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::{BootId, Rng, StoreId, Time};
+use quorate_core::{BootId, Checkable, Rng, StoreId, Time};
 use quorate_storage::Recovered;
-use quorate_storage::error::ConfigError;
+use quorate_storage::error::InvalidConfig;
 use quorate_storage::internal::clock::StampClock;
-use quorate_storage::internal::config::Broken;
 use quorate_storage::internal::{restored, retired};
 
 #[cfg(feature = "driver")]
@@ -73,8 +72,8 @@ impl Node {
         boot: BootId,
         seed: u64,
         now: Time,
-    ) -> Result<Self, ConfigError> {
-        config.validate().map_err(Broken::logged)?;
+    ) -> Result<Self, InvalidConfig> {
+        config.check()?;
         let source = backup_source(&recovered)?;
         let mut states = States::load(&config, &recovered, source)?;
         let startup = begin_incarnation(&config, &recovered, &mut states, source, boot);
@@ -141,7 +140,7 @@ impl Node {
         stored: Option<StoredViews>,
         configured: View,
         recovered: &Recovered,
-    ) -> Result<(), ConfigError> {
+    ) -> Result<(), InvalidConfig> {
         let Some(stored) = stored else {
             self.adopt(configured.into(), Origin::New);
             return self.take_whole_backup(recovered);
@@ -159,14 +158,14 @@ impl Node {
 
     /// Starts on a restored backup of a whole store. The node is like one that bootstraps alone, except that
     /// it has records.
-    fn take_whole_backup(&mut self, recovered: &Recovered) -> Result<(), ConfigError> {
+    fn take_whole_backup(&mut self, recovered: &Recovered) -> Result<(), InvalidConfig> {
         if !catalog::is_whole_backup(recovered) {
             return Ok(());
         }
         if !self.cx.standing.is_bootstrapping || self.cx.view.nodes() != [self.cx.config.node] {
             let reason =
                 "a backup of a whole store starts as the only member; use a seed or `Config::single_node`";
-            return Err(ConfigError { field: "view", reason });
+            return Err(InvalidConfig::conflict("view", reason));
         }
         let mut listed = Catalog::read(recovered).0;
         listed.retain(|it| !retired::contains(&recovered.states, it.keyspace));
@@ -213,10 +212,12 @@ impl Node {
 }
 
 /// The store that was backed up, if the storage was restored from a backup.
-fn backup_source(recovered: &Recovered) -> Result<Option<StoreId>, ConfigError> {
-    restored::source(&recovered.states).map_err(|_| ConfigError {
-        field: "recovered",
-        reason: "a restore did not finish; restore the backup again into empty storage",
+fn backup_source(recovered: &Recovered) -> Result<Option<StoreId>, InvalidConfig> {
+    restored::source(&recovered.states).map_err(|_| {
+        InvalidConfig::conflict(
+            "recovered",
+            "a restore did not finish; restore the backup again into empty storage",
+        )
     })
 }
 

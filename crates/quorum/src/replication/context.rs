@@ -167,7 +167,7 @@ impl Ctx {
     }
 
     pub(crate) fn manner_of(&self, keyspace: KeyspaceId) -> Option<Manner> {
-        self.config.keyspaces.get(&keyspace).map(|keyspace| keyspace.manner)
+        self.config.keyspaces.get(&keyspace).map(|keyspace| keyspace.manner())
     }
 
     pub(crate) fn data_type_of(&self, keyspace: KeyspaceId) -> Option<DataType> {

@@ -1,4 +1,4 @@
-//! Finds the stored keyspaces with which a node cannot start. A `ConfigError` has no room for their names.
+//! Finds the stored keyspaces with which a node cannot start, so that a `Cluster` can retire them.
 
 use std::fmt;
 

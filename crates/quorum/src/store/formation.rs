@@ -13,10 +13,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::BytesMut;
 use futures_util::future::{Either, select};
-use quorate_core::{Backoff, NodeId};
+use quorate_core::{Backoff, NodeId, StoreId};
 use quorate_driver::init::{AWAITS_INIT, Enrolment};
 use quorate_driver::network::Network;
-use quorate_driver::seed::{ADDRESSES_MAX, Findings, Listed, Obstacle, meet};
+use quorate_driver::seed::{ADDRESSES_MAX, Findings, Listed, Obstacle, meet, require_dial};
 use quorate_storage::error::{StartError, WireError};
 use quorate_storage::internal::LOG_TARGET;
 use quorate_transport::{Incoming, Message, NodeIdentity, ProtocolId, Status, StatusCode, Transport};
@@ -25,13 +25,20 @@ use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::introduction::{Introduction, QUESTION};
-use super::seeds::{Found, ask_for_view, own_address};
 use crate::types::config::{Seed, Start};
 use crate::types::envelope::addresses::Addresses;
 use crate::types::envelope::control::Control;
-use crate::types::envelope::{Payload, compat};
+use crate::types::envelope::{Envelope, Payload, compat};
+use crate::types::message::Epoch;
 use crate::types::view::{Member, View};
 use crate::types::wire;
+
+/// The cluster with which a node starts.
+pub(super) struct Found {
+    pub(super) view: View,
+    pub(super) addresses: Addresses,
+    pub(super) start: Start,
+}
 
 /// What the search shares with the transport's callbacks.
 #[derive(Clone, Default)]
@@ -65,6 +72,7 @@ pub(super) async fn find_cluster(
     Member { node, host, zone }: Member,
     replicas: u8,
 ) -> Result<Found, StartError> {
+    require_dial(&**transport).map_err(|error| StartError::Formation(error.to_string()))?;
     let state = SharedState::default();
     let (found, mut answers) = mpsc::channel(1);
     let address = own_address(&**transport).0.remove(&node).unwrap_or_default().1;
@@ -137,6 +145,18 @@ pub(super) async fn keep_in_touch(transport: Arc<dyn Transport>, protocol: Proto
         }
         sleep(backoff.next_pause()).await;
     }
+}
+
+fn ask_for_view(transport: &dyn Transport, protocol: ProtocolId, node: NodeId) {
+    let payload = Control::Seek(own_address(transport)).into();
+    let envelope = Envelope { store: StoreId::new(0), epoch: Epoch::default(), payload };
+    let request = wire::encode_whole(&compat::encode(envelope));
+    let _ = transport.try_send(node, Message::new(protocol, request));
+}
+
+pub(super) fn own_address(transport: &dyn Transport) -> Addresses {
+    let address = transport.advertised_address().filter(|address| address.len() <= Addresses::BYTES_MAX);
+    Addresses(address.map(|address| (transport.local().node, (0, address))).into_iter().collect())
 }
 
 impl Search<'_> {

@@ -22,10 +22,10 @@ use quorate_transport::Registration;
 use tokio::sync::{oneshot, watch};
 
 use super::Detector;
+use super::address_book::AddressBook;
 use super::commands::{Command, Commands};
 use super::disk::{self, Job, SharedHintCounts};
 use super::outage::{NO_QUORUM, Outage};
-use super::seeds::AddressBook;
 use crate::node::fitness::{JOINING, NEEDS_OPERATOR};
 use crate::node::{Node, Status};
 use crate::types::error::{Error, Refusal};

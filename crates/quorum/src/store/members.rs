@@ -47,7 +47,7 @@ impl Store {
     #[doc(alias = "submit view")]
     pub async fn change(&self, view: View) -> Result<(), StoreError> {
         let refused = |reason| StoreError::Failed(Error::Invalid { field: "view", reason });
-        view.validate().map_err(|error| refused(error.reason))?;
+        view.validate().map_err(refused)?;
         self.command(|reply| Command::View { view, reply }).await
     }
 

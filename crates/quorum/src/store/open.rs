@@ -95,7 +95,7 @@ impl Store {
             return Err(KeyspaceError::Manner {
                 keyspace,
                 wanted: wanted.manner(),
-                manner: configured.manner,
+                manner: configured.manner(),
             });
         }
         Ok(())

@@ -14,7 +14,7 @@ use crate::types::view::View;
 /// # Members and repair
 impl Store {
     /// Adds a running node, and returns when it holds its keys and serves. The new node can make this call
-    /// itself.
+    /// itself, and does so if it has a seed and new storage.
     ///
     /// [`change_members`](Self::change_members) gives the guarantees, errors and cancel safety.
     ///
@@ -31,7 +31,7 @@ impl Store {
     ///     .keyspace(FLAGS, Keyspace::REGISTER)
     ///     .keyspace(USERNAMES, Keyspace::CONSENSUS);
     /// let new = Store::builder(transport, MemoryStorage::random()?, config)
-    ///     .seeds([seed])
+    ///     .seed(Seed::new(seed, 3))
     ///     .start()
     ///     .await?;
     /// assert_eq!(new.add_node(4).await?.view.members.len(), 4);

@@ -15,10 +15,9 @@ use quorate_storage::internal::shared::SharedStorage;
 use quorate_storage::{KeyspaceId, Storage};
 use quorate_transport::{ProtocolId, Transport};
 
-use super::seeds::Seeds;
 use super::{Detector, Store};
 use crate::hints::HintLog;
-use crate::types::config::Config;
+use crate::types::config::{Config, Seed};
 use crate::types::io::Event;
 
 /// The default transport protocol ID of a [`Store`].
@@ -29,8 +28,7 @@ pub const QUORUM_PROTOCOL: ProtocolId = ProtocolId::new(0x0020);
 /// | The node finds its cluster | Use |
 /// |---|---|
 /// | behind a name, with the same settings on all nodes (recommended) | [`seed`](Self::seed) |
-/// | through running nodes, and an operator admits it | [`seeds`](Self::seeds) |
-/// | in a fixed list, [`Config::view`] | neither, and [`Config::start`] |
+/// | in a fixed list, [`Config::view`] | no seed, and [`Config::start`] |
 pub struct Builder {
     transport: Arc<dyn Transport>,
     storage: SharedStorage,
@@ -41,7 +39,7 @@ pub struct Builder {
     liveness: Option<Detector>,
     hints: Option<Box<dyn HintLog>>,
     retired: Vec<KeyspaceId>,
-    seeds: Seeds,
+    seed: Option<Seed>,
     /// If the node changes the members by itself: the highest replication factor to which it rises.
     autopilot: Option<u8>,
     /// The store's name in a `Cluster`.
@@ -84,7 +82,7 @@ impl Store {
             liveness: None,
             hints: None,
             retired: Vec::new(),
-            seeds: Seeds::None,
+            seed: None,
             autopilot: None,
             service: None,
             bootstrap_ban: None,
@@ -121,7 +119,7 @@ impl Builder {
     /// [`init`](crate::init()) creates the cluster. A node that the cluster lacks then adds itself; wait with
     /// [`Store::ready`]. One that was removed does not. A restart needs no other process to be up.
     ///
-    /// It replaces [`seeds`](Self::seeds) and [`Config::start`]. [`Config::view`] gives only this node's host
+    /// It replaces [`Config::start`]. [`Config::view`] gives only this node's host
     /// and zone, and the replication factor of a new cluster.
     ///
     /// ```
@@ -140,8 +138,8 @@ impl Builder {
     /// # Ok(()) }
     /// ```
     #[must_use]
-    pub fn seed(mut self, seed: crate::types::config::Seed) -> Self {
-        self.seeds = Seeds::Name(seed);
+    pub fn seed(mut self, seed: Seed) -> Self {
+        self.seed = Some(seed);
         self
     }
 
@@ -162,23 +160,6 @@ impl Builder {
     pub fn of_service(mut self, name: &str, bootstrap_ban: Option<&'static str>) -> Self {
         self.service = Some(name.to_owned());
         self.bootstrap_ban = bootstrap_ban;
-        self
-    }
-
-    /// For a cluster in which an operator admits each node: sets the addresses of running nodes, from which
-    /// new storage learns the view and the members' addresses.
-    ///
-    /// With any seed, [`Config::view`] is ignored, and new storage joins whatever [`Config::start`] says. The
-    /// node is no member until [`Store::add_node`], unless it replaces a member's disk. A restart does not
-    /// need the seeds to be up.
-    ///
-    /// The first node of a cluster can have none, so it needs a configuration of its own.
-    /// [`seed`](Self::seed) avoids that.
-    #[doc(alias = "join")]
-    #[must_use]
-    pub fn seeds(mut self, seeds: impl IntoIterator<Item = impl ToString>) -> Self {
-        let seeds = Vec::from_iter(seeds.into_iter().map(|seed| seed.to_string()));
-        self.seeds = if seeds.is_empty() { Seeds::None } else { Seeds::Running(seeds) };
         self
     }
 
@@ -300,7 +281,7 @@ impl Builder {
     /// # Errors
     ///
     /// Fails if the configuration is invalid or does not fit the transport, the storage cannot be read, the
-    /// protocol ID is in use, new storage finds no cluster through its seeds in time, or the system's random
+    /// protocol ID is in use, new storage finds no cluster through its seed in time, or the system's random
     /// number generator fails. Nothing is left running.
     pub async fn start(self) -> Result<Store, StartError> {
         self.start_boxed().await

@@ -1,20 +1,18 @@
 //! The settings of a node.
 
-#[cfg(feature = "driver")]
-mod seed;
 #[cfg(feature = "serde")]
 mod serial;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+#[cfg(feature = "driver")]
+pub use quorate_core::seed::Seed;
 use quorate_core::{Checkable, InvalidConfig, NodeId};
 use quorate_storage::KeyspaceId;
-use quorate_storage::internal::config::{Broken, Rule, first_broken};
+use quorate_storage::internal::config::{Rule, first_broken};
 use quorate_storage::internal::keyspace_names;
 
-#[cfg(feature = "driver")]
-pub use self::seed::Seed;
 use crate::types::keyspace::{Keyspace, Manner};
 use crate::types::view::{Strategy, View, ZonedRendezvous};
 
@@ -198,7 +196,7 @@ impl Config {
     /// The maximum size of a message that holds a record.
     #[cfg(feature = "driver")]
     pub(crate) fn message_bytes_max(&self, replicas: u8) -> usize {
-        let has_causal = self.keyspaces.values().any(|keyspace| keyspace.manner == Manner::Causal);
+        let has_causal = self.keyspaces.values().any(|keyspace| keyspace.manner() == Manner::Causal);
         let times = if has_causal { unions(replicas) } else { 1 };
         self.record_bytes_max.saturating_mul(times).saturating_add(quorate_storage::Key::BYTES_MAX + 1024)
     }
@@ -214,8 +212,8 @@ impl Config {
         self.resend_after.saturating_mul(5).clamp(Duration::from_millis(50), Duration::from_millis(500))
     }
 
-    pub(crate) fn validate(&self) -> Result<(), Broken> {
-        self.view.validate().map_err(|error| Broken { error, value: format!("{:?}", self.view) })?;
+    fn validate(&self) -> Result<(), InvalidConfig> {
+        self.view.validate().map_err(|allowed| InvalidConfig::new("view", &self.view, allowed))?;
         let Self { hints, drift_max, tombstones_after: grace, siblings_max, keyspaces, .. } = self;
         let AntiEntropy { every, bytes_per_second, sums_bytes, .. } = &self.anti_entropy.unwrap_or_default();
         let hedged = match self.ask {
@@ -226,7 +224,6 @@ impl Config {
         let pause = if let HandOff::After(pause) = self.hand_off { pause } else { Duration::ZERO };
         let oldest_hint = hints.life.saturating_add(self.operation_max).saturating_add(pause);
         let holds_a_value = self.record_bytes_max >= self.value_bytes_max.saturating_add(1024);
-        let merges_fit = keyspaces.values().all(|it| it.merge.is_none() || it.manner == Manner::Causal);
         let hour = Duration::from_secs(3600);
         let duplicate = self.duplicate_keyspace.map(keyspace_names::describe).unwrap_or_default();
         first_broken(&[
@@ -276,7 +273,6 @@ impl Config {
                 self.duplicate_keyspace.is_none(),
                 "two keyspaces have one ID; declare each keyspace once, or give the newer one another name or number",
             ),
-            ("keyspaces", keyspaces, merges_fit, "only causal keyspaces can have a merge function"),
             ("keyspaces", &keyspaces.len(), keyspaces.len() <= 4096, "must have at most 4,096 entries"),
         ])
     }
@@ -285,7 +281,7 @@ impl Config {
 /// Starting a node also checks the config against the transport and the stored state.
 impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
-        Ok(self.validate()?)
+        self.validate()
     }
 }
 

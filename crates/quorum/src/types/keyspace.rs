@@ -6,8 +6,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bytes::Bytes;
 use quorate_storage::MergeFn;
 
-use crate::types::crdt::DataType;
-
 /// The consistency mode of a keyspace, which cannot change.
 ///
 /// Modes do not mix, because a plain write could bypass a compare-and-set. Records and requests carry their
@@ -73,6 +71,7 @@ impl fmt::Display for Manner {
 /// would do too, but may abort the process.
 static UNMERGED: [u8; 8] = *b"unmerged";
 
+#[cfg(feature = "typed")]
 pub(crate) fn unmerged() -> Bytes {
     Bytes::from_static(&UNMERGED)
 }
@@ -84,46 +83,97 @@ pub(crate) fn try_merge(merge: MergeFn, first: &[u8], second: &[u8]) -> Option<B
     (result.as_ptr() != UNMERGED.as_ptr()).then_some(result)
 }
 
-/// A keyspace's consistency mode and optional merge function.
+/// What a keyspace holds: values in a consistency mode, values with a merge function, or a data type.
 #[derive(Clone, Copy, Debug)]
-pub struct Keyspace {
-    /// The consistency mode.
-    pub manner: Manner,
-    /// Merges the siblings of a causal keyspace into one value. With `None`, readers get all siblings.
-    pub merge: Option<MergeFn>,
+pub struct Keyspace(pub(crate) Definition);
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Definition {
+    Plain(Manner),
+    /// Causal, with the application's merge function over bytes.
+    Merged(MergeFn),
+    /// Causal, with a merge function that reads typed values.
+    #[cfg(feature = "typed")]
+    MergedTyped(MergeFn),
+    Crdt(DataType),
 }
 
 impl Keyspace {
     /// A causal keyspace whose reads return siblings.
-    pub const CAUSAL: Self = Self { manner: Manner::Causal, merge: None };
+    pub const CAUSAL: Self = Self(Definition::Plain(Manner::Causal));
     /// A last-writer-wins keyspace.
-    pub const LAST_WRITER: Self = Self { manner: Manner::LastWriter, merge: None };
+    pub const LAST_WRITER: Self = Self(Definition::Plain(Manner::LastWriter));
     /// A linearizable register.
-    pub const REGISTER: Self = Self { manner: Manner::Register, merge: None };
+    pub const REGISTER: Self = Self(Definition::Plain(Manner::Register));
     /// A linearizable register with compare-and-set.
-    pub const CONSENSUS: Self = Self { manner: Manner::Consensus, merge: None };
+    pub const CONSENSUS: Self = Self(Definition::Plain(Manner::Consensus));
 
     /// A keyspace in which each key holds an observed-remove [set](crate::crdt).
     #[doc(alias("CRDT", "OR-set", "ORSWOT"))]
-    pub const SET: Self = Self::merged(DataType::Set.marker());
+    pub const SET: Self = Self(Definition::Crdt(DataType::Set));
     /// A keyspace in which each key holds an observed-remove [map](crate::crdt).
     #[doc(alias = "OR-map")]
-    pub const MAP: Self = Self::merged(DataType::Map.marker());
+    pub const MAP: Self = Self(Definition::Crdt(DataType::Map));
     /// A keyspace in which each key holds a [counter](crate::crdt).
-    pub const COUNTER: Self = Self::merged(DataType::Counter.marker());
+    pub const COUNTER: Self = Self(Definition::Crdt(DataType::Counter));
 
     /// A causal keyspace whose siblings are combined by `merge`. For serde values, use `merged_as`.
     pub const fn merged(merge: MergeFn) -> Self {
-        Self { manner: Manner::Causal, merge: Some(merge) }
+        Self(Definition::Merged(merge))
     }
 
-    pub(crate) fn data_type(&self) -> Option<DataType> {
-        let merge = self.merge?;
-        DataType::ALL.into_iter().find(|data_type| std::ptr::fn_addr_eq(merge, data_type.marker()))
+    /// The consistency mode. Sets, maps and counters are causal.
+    pub const fn manner(&self) -> Manner {
+        self.kind().manner()
     }
 
-    pub(crate) fn kind(&self) -> Kind {
-        self.data_type().map_or(Kind::Plain(self.manner), Kind::Crdt)
+    /// The function that merges siblings into one value. Without one, readers get all siblings.
+    pub(crate) const fn merge(&self) -> Option<MergeFn> {
+        match self.0 {
+            Definition::Merged(merge) => Some(merge),
+            #[cfg(feature = "typed")]
+            Definition::MergedTyped(merge) => Some(merge),
+            Definition::Plain(_) | Definition::Crdt(_) => None,
+        }
+    }
+
+    pub(crate) const fn data_type(&self) -> Option<DataType> {
+        if let Definition::Crdt(data_type) = self.0 { Some(data_type) } else { None }
+    }
+
+    pub(crate) const fn kind(&self) -> Kind {
+        match self.0 {
+            Definition::Plain(manner) => Kind::Plain(manner),
+            Definition::Merged(_) => Kind::Plain(Manner::Causal),
+            #[cfg(feature = "typed")]
+            Definition::MergedTyped(_) => Kind::Plain(Manner::Causal),
+            Definition::Crdt(data_type) => Kind::Crdt(data_type),
+        }
+    }
+}
+
+/// What the keys of a keyspace hold, if the replicas know how to change it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum DataType {
+    Set,
+    Map,
+    Counter,
+}
+
+impl DataType {
+    pub(crate) const ALL: [Self; 3] = [Self::Set, Self::Map, Self::Counter];
+
+    /// Continues the numbers of the consistency modes.
+    pub(crate) const fn to_u8(self) -> u8 {
+        match self {
+            Self::Set => 5,
+            Self::Map => 6,
+            Self::Counter => 7,
+        }
+    }
+
+    pub(crate) fn from_u8(byte: u8) -> Option<Self> {
+        Self::ALL.into_iter().find(|data_type| data_type.to_u8() == byte)
     }
 }
 
@@ -135,7 +185,6 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    #[cfg(feature = "driver")]
     pub(crate) const fn manner(self) -> Manner {
         match self {
             Self::Plain(manner) => manner,

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::{BufMut, BytesMut};
-use quorate_storage::error::{ConfigError, WireError};
+use quorate_storage::error::{InvalidConfig, WireError};
+use quorate_storage::internal::keyspace_names;
 use quorate_storage::internal::wire::Reader;
 use quorate_storage::{Key, KeyspaceId};
 use xxhash_rust::xxh3::xxh3_64;
@@ -58,7 +59,7 @@ impl Layout {
     }
 
     /// Rejects a configuration that differs from the one under which records were stored.
-    pub(crate) fn check(&mut self, stored: &[Entry]) -> Result<(), ConfigError> {
+    pub(crate) fn check(&mut self, stored: &[Entry]) -> Result<(), InvalidConfig> {
         for entry in stored {
             let (field, reason) = match self.current.get_mut(&entry.keyspace) {
                 None => (
@@ -77,11 +78,9 @@ impl Layout {
                     continue;
                 }
             };
-            return Err(ConfigError { field, reason }.logged(format_args!(
-                "keyspace {} is stored as {:?}",
-                entry.keyspace.get(),
-                entry.kind
-            )));
+            let keyspace = keyspace_names::describe(entry.keyspace);
+            let reason = format!("{reason} ({keyspace} is stored as {:?})", entry.kind);
+            return Err(InvalidConfig::conflict(field, reason));
         }
         Ok(())
     }

@@ -10,7 +10,6 @@ use std::fmt;
 
 use quorate_core::NodeId;
 use quorate_storage::Key;
-use quorate_storage::error::ConfigError;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::types::level::Shape;
@@ -159,26 +158,20 @@ impl View {
         old.epoch == 0 || (self.replicas == old.replicas && (shares || self.epoch != old.epoch + 1))
     }
 
-    /// Checks that the view is well formed.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the epoch, replication factor or member count is zero or above its maximum, or if members are
-    /// unsorted or duplicated.
-    pub fn validate(&self) -> Result<(), ConfigError> {
-        let error = |reason| Err(ConfigError { field: "view", reason });
+    /// Checks that the view is well formed. The error is the rule that it breaks.
+    pub(crate) fn validate(&self) -> Result<(), &'static str> {
         if self.epoch == 0 || self.epoch > Self::EPOCH_MAX {
-            return error("epoch must be between 1 and 2^62");
+            return Err("epoch must be between 1 and 2^62");
         }
         if self.replicas == 0 || self.replicas > Self::REPLICAS_MAX {
-            return error("replicas must be between 1 and 15");
+            return Err("replicas must be between 1 and 15");
         }
         for members in [Some(&self.members), self.next.as_ref()].into_iter().flatten() {
             if members.is_empty() || members.len() > Self::MEMBERS_MAX {
-                return error("there must be between 1 and 1024 members");
+                return Err("there must be between 1 and 1024 members");
             }
             if members.windows(2).any(|pair| pair[0].node >= pair[1].node) {
-                return error("members must be sorted by node ID, without duplicates");
+                return Err("members must be sorted by node ID, without duplicates");
             }
         }
         Ok(())

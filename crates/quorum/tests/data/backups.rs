@@ -185,7 +185,7 @@ async fn a_restored_store_starts_only_alone_and_with_its_keyspaces() {
     let file = directory.path().join("whole");
     cluster.store(1).backup_whole_store(&file).await.unwrap();
     let refused = async |change: fn(&mut Config)| match restored(&file, change).await {
-        Err(StartError::Config(error)) => error.field,
+        Err(StartError::Config(error)) => error.field().to_owned(),
         other => panic!("{other:?}"),
     };
     assert_eq!(refused(|config| config.view = View::new(3, [9, 10].map(Member::from))).await, "view");

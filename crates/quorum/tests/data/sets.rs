@@ -103,7 +103,7 @@ async fn a_keyspace_keeps_its_data_type() {
         config.keyspaces.insert(CARTS, other);
         let transport = Arc::new(cluster.network.join(NodeId::new(1)));
         let started = Store::start(transport, cluster.disks[&1].clone(), config).await;
-        assert!(matches!(started, Err(StartError::Config(error)) if error.field == "keyspaces"));
+        assert!(matches!(started, Err(StartError::Config(error)) if error.field() == "keyspaces"));
     }
 }
 

@@ -112,7 +112,7 @@ async fn backups_restore_one_node_or_a_new_cluster() {
         assert_eq!(names(&stores[0]).at(Level::ONE).get("0").await, Ok(None));
     }
     assert_eq!(
-        invalid_field(Network::new().try_start(&restored(0, 12), config(2, &view(3))).await),
+        invalid_field(Network::new().try_start(&restored(0, 12), config(2, &view(3))).await).as_deref(),
         Some("node")
     );
 
@@ -151,7 +151,10 @@ async fn a_bad_backup_or_target_is_an_error_that_changes_nothing() {
             value: vec![0].into(),
         }])
         .unwrap();
-    assert_eq!(invalid_field(network.try_start(&partial, config(1, &view(1))).await), Some("recovered"));
+    assert_eq!(
+        invalid_field(network.try_start(&partial, config(1, &view(1))).await).as_deref(),
+        Some("recovered")
+    );
 
     let whole = std::fs::read(&file).unwrap();
     std::fs::write(&file, &whole[..whole.len() - 1]).unwrap();

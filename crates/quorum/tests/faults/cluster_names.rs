@@ -34,7 +34,10 @@ macro_rules! only_a_restore_changes_the_name {
 
             quorate_storage::backup::restore(&file, &mut restored).unwrap();
             start(named("staging"), &restored).await.unwrap().shutdown().await;
-            assert_eq!(invalid_field(start(named("production"), &restored).await), Some("cluster"));
+            assert_eq!(
+                invalid_field(start(named("production"), &restored).await).as_deref(),
+                Some("cluster")
+            );
         }
     };
 }
@@ -87,7 +90,7 @@ async fn a_cluster_adopts_a_name_with_its_hints_after_a_mistyped_one() {
     assert_eq!(one.progress().hints_delivered, KEYS as u64);
     assert_keys(&two).await;
     one.shutdown().await;
-    assert_eq!(invalid_field(start(&Network::new()).await), Some("cluster"));
+    assert_eq!(invalid_field(start(&Network::new()).await).as_deref(), Some("cluster"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -86,7 +86,10 @@ async fn a_view_that_contradicts_the_current_one_is_an_error() {
     let stores = network.bootstrap(&disks, &view(3)).await;
     stores[2].shutdown().await;
     for edited in [view(4), View { replicas: 2, ..view(3) }, View { epoch: 2, ..view(4) }] {
-        assert_eq!(invalid_field(network.try_start(&disks[2], config(3, &edited)).await), Some("view"));
+        assert_eq!(
+            invalid_field(network.try_start(&disks[2], config(3, &edited)).await).as_deref(),
+            Some("view")
+        );
     }
     for _ in 0..2 {
         stores[0].change(view(3).joint(members(1..=4))).await.unwrap();
@@ -113,7 +116,10 @@ async fn settings_that_contradict_the_stored_records_are_refused() {
         config
     };
     for (field, mistake) in mistakes {
-        assert_eq!(invalid_field(network.try_start(&disks[0], edited(mistake)).await), Some(field));
+        assert_eq!(
+            invalid_field(network.try_start(&disks[0], edited(mistake)).await).as_deref(),
+            Some(field)
+        );
     }
     let retired =
         network.builder(&disks[0], edited(mistakes[0].1)).retire_keyspace(NAMES).start().await.unwrap();

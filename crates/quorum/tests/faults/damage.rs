@@ -69,7 +69,7 @@ async fn a_flipped_bit_in_any_metadata_entry_stops_the_start() {
             value[bit / 8] ^= 1 << (bit % 8);
             damaged.write(&[Write::State { name, value: value.into() }]).unwrap();
             assert_eq!(
-                invalid_field(network.try_start(&damaged, config(1, &view(3))).await),
+                invalid_field(network.try_start(&damaged, config(1, &view(3))).await).as_deref(),
                 Some("recovered")
             );
         }

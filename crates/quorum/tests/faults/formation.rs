@@ -268,7 +268,7 @@ async fn a_start_that_cannot_form_a_cluster_gives_the_reason() {
     }
     let started =
         start_with(&network(&[]), 1, "a", &disk(1), Seed::new(" ", 3).with_may_bootstrap(true)).await;
-    assert_eq!(invalid_field(started), Some("seed.addresses"));
+    assert_eq!(invalid_field(started).as_deref(), Some("seed.addresses"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -349,5 +349,18 @@ async fn seed_nodes_that_are_removed_and_start_empty_form_no_second_store() {
         );
         assert_data(&emptied.0).await;
         assert_eq!(others[0].view().nodes().len(), 6);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_seed_with_a_setting_of_raft_is_refused() {
+    let seeds = [
+        (seed_of(1).with_zone("eu-1a"), "seed.zone"),
+        (seed_of(1).with_leader_priority(1), "seed.leader_priority"),
+        (seed_of(1).with_autopilot(Default::default()), "seed.autopilot"),
+    ];
+    for (seed, field) in seeds {
+        let started = start_with(&network(&["a"]), 1, "a", &disk(1), seed).await;
+        assert_eq!(invalid_field(started).as_deref(), Some(field));
     }
 }

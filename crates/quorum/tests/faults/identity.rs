@@ -41,7 +41,7 @@ async fn a_store_refuses_the_storage_of_another_node() {
         write_keys(&stores[0], Level::ALL).await;
         stores[0].shutdown().await;
         assert_eq!(
-            invalid_field(Network::new().try_start(&disks[0], config(2, &view(nodes))).await),
+            invalid_field(Network::new().try_start(&disks[0], config(2, &view(nodes))).await).as_deref(),
             Some("node")
         );
         assert_keys(&network.start(&disks[0], config(1, &view(nodes))).await).await;
@@ -65,7 +65,10 @@ async fn leaders_refuse_the_storage_of_another_node() {
     leader.put("key", "value").await.unwrap();
     writer.put("key", "value").await.unwrap();
     tokio::join!(leader.shutdown(), writer.shutdown());
-    assert_eq!([invalid_field(replica(3).await), invalid_field(site(4).await)], [Some("node"); 2]);
+    assert_eq!(
+        [invalid_field(replica(3).await).as_deref(), invalid_field(site(4).await).as_deref()],
+        [Some("node"); 2]
+    );
     assert_eq!(replica(1).await.unwrap().get("key").await, Ok(Some("value".into())));
     assert_eq!(site(2).await.unwrap().get("key").await, Ok(Some("value".into())));
 }

@@ -27,7 +27,10 @@ async fn two_keyspaces_with_one_id_are_refused() {
         valid().keyspace(first, Keyspace::SET).keyspace(second, Keyspace::SET),
     ] {
         assert!(config.check().unwrap_err().to_string().contains("two keyspaces have one ID"));
-        assert_eq!(invalid_field(Network::new().try_start(&disk(1), config).await), Some("keyspaces"));
+        assert_eq!(
+            invalid_field(Network::new().try_start(&disk(1), config).await).as_deref(),
+            Some("keyspaces")
+        );
     }
 }
 
@@ -99,5 +102,5 @@ async fn the_records_of_a_retired_keyspace_do_not_pass_for_hints() {
 #[tokio::test(start_paused = true)]
 async fn a_node_without_a_free_keyspace_for_its_hints_does_not_start() {
     let config = config(1, &view(1)).keyspace(HINTS, Keyspace::CAUSAL).keyspace(SPARE, Keyspace::CAUSAL);
-    assert_eq!(invalid_field(Network::new().try_start(&disk(1), config).await), Some("keyspaces"));
+    assert_eq!(invalid_field(Network::new().try_start(&disk(1), config).await).as_deref(), Some("keyspaces"));
 }

@@ -144,9 +144,9 @@ async fn settle() {
     tokio::time::sleep(Duration::from_secs(10)).await;
 }
 
-fn invalid_field<T>(started: Result<T, StartError>) -> Option<&'static str> {
+fn invalid_field<T>(started: Result<T, StartError>) -> Option<String> {
     match started {
-        Err(StartError::Config(error)) => Some(error.field),
+        Err(StartError::Config(error)) => Some(error.field().to_owned()),
         _ => None,
     }
 }

@@ -1,6 +1,7 @@
 //! Each operator task is one call.
 
 use quorate_core::Outcome;
+use quorate_quorum::Seed;
 use quorate_quorum::procedure::{MemberChange, Phase, ProcedureError};
 use quorate_quorum::view::Zone;
 use quorate_transport::memory::MemoryConfig;
@@ -14,14 +15,19 @@ async fn cluster(network: &Network, nodes: u64) -> (Vec<Store>, Vec<SimulatedSto
     (stores, disks)
 }
 
+fn config_of_new(node: u64, view: &View) -> Config {
+    Config { record_bytes_max: 1 << 16, value_bytes_max: 1 << 10, ..config(node, view) }
+}
+
+/// Starts a node that waits until an operator adds it.
+async fn start_new(network: &Network, node: u64, view: &View) -> Store {
+    network.start(&disk(node.into()), config_of_new(node, view)).await
+}
+
+/// Starts a node whose seed lists only the node `seed`.
 async fn join(network: &Network, node: u64, disk: &SimulatedStorage, seed: u64) -> Result<Store, StartError> {
-    let config = Config {
-        start: Start::Found,
-        record_bytes_max: 1 << 16,
-        value_bytes_max: 1 << 10,
-        ..config(node, &View::new(3, members([node])))
-    };
-    network.builder(disk, config).seeds([format!("memory:{seed}")]).start().await
+    let config = config_of_new(node, &View::new(3, members([node])));
+    network.builder(disk, config).seed(Seed::new(format!("memory:{seed}"), 3)).start().await
 }
 
 fn ids(view: &View) -> Vec<u64> {
@@ -29,7 +35,7 @@ fn ids(view: &View) -> Vec<u64> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_grows_from_seeds_and_shrinks_to_its_last_node() {
+async fn a_cluster_grows_from_a_seed_and_shrinks_to_its_last_node() {
     let mut addressed = MemoryConfig::default();
     addressed.require_addresses = true;
     let network =
@@ -56,7 +62,7 @@ async fn a_cluster_grows_from_seeds_and_shrinks_to_its_last_node() {
 async fn calls_on_several_nodes_at_once_all_take_effect() {
     let network = Network::new();
     let (stores, _) = cluster(&network, 3).await;
-    let new = [join(&network, 4, &disk(4), 1).await.unwrap(), join(&network, 5, &disk(5), 2).await.unwrap()];
+    let new = [start_new(&network, 4, &view(3)).await, start_new(&network, 5, &view(3)).await];
     let results = tokio::join!(
         new[0].add_node(4),
         stores[0].add_node(5),
@@ -72,7 +78,7 @@ async fn calls_on_several_nodes_at_once_all_take_effect() {
 async fn a_change_outlives_its_caller() {
     let network = Network::new();
     let (stores, _) = cluster(&network, 3).await;
-    let new = join(&network, 4, &disk(4), 1).await.unwrap();
+    let new = start_new(&network, 4, &view(3)).await;
     tokio::select! {
         result = stores[0].replace_node(1, 4) => panic!("{result:?}"),
         _ = stores[1].viewed(2) => assert_eq!(stores[0].progress().procedures.len(), 1),
@@ -117,7 +123,7 @@ async fn a_node_that_is_absent_or_misconfigured_is_named_and_changes_nothing() {
     );
     assert_eq!(stores[0].view(), view(1));
     assert!(
-        matches!(join(&network, 3, &disk(3), 8).await, Err(StartError::Seeds(text)) if text.starts_with("memory:8: "))
+        matches!(join(&network, 3, &disk(3), 8).await, Err(StartError::Formation(text)) if text.starts_with("memory:8 has not answered"))
     );
 }
 
@@ -125,7 +131,7 @@ async fn a_node_that_is_absent_or_misconfigured_is_named_and_changes_nothing() {
 async fn removing_a_joining_node_that_died_cancels_its_join() {
     let network = Network::new();
     let (stores, _) = cluster(&network, 3).await;
-    let new = join(&network, 4, &disk(4), 1).await.unwrap();
+    let new = start_new(&network, 4, &view(3)).await;
     let cancel = async {
         network.links.isolate(NodeId::new(4));
         new.shutdown().await;
@@ -187,12 +193,11 @@ async fn members_that_move_find_each_other_through_a_late_seed() {
     let start = async |node: u64, place: &str| {
         let transport = Arc::new(links.join_at(NodeId::new(node), &format!("{place}-{node}")));
         let config = Config::single_node(node).keyspace(LOCKS, Keyspace::CONSENSUS);
-        let seeds = (node > 1).then(|| format!("memory:{place}-1"));
-        Store::builder(transport, disks[node as usize - 1].clone(), config)
-            .seeds(seeds)
-            .start()
-            .await
-            .unwrap()
+        let mut builder = Store::builder(transport, disks[node as usize - 1].clone(), config);
+        if node > 1 {
+            builder = builder.seed(Seed::new(format!("memory:{place}-1"), 3));
+        }
+        builder.start().await.unwrap()
     };
     let stores = [start(1, "old").await, start(2, "old").await, start(3, "old").await];
     stores[0].change_members(MemberChange::new().add_node(2).add_node(3)).await.unwrap();
@@ -232,7 +237,7 @@ async fn a_node_id_alone_changes_no_zone() {
     let (network, first) = (Network::new(), View::new(3, (1..=4).map(zoned)));
     let stores = network.bootstrap(&[1, 2, 3, 4].map(disk), &first).await;
     assert_eq!(stores[0].replace_node(3, 3).await.unwrap().view, first);
-    let _new = join(&network, 5, &disk(5), 1).await.unwrap();
+    let _new = start_new(&network, 5, &first).await;
     assert!(matches!(stores[0].replace_node(3, 5).await, Err(ProcedureError::Invalid(_))));
     stores[0].add_node(zoned(5)).await.unwrap();
     assert_eq!(stores[1].add_node(5).await.unwrap().view.members, Vec::from_iter((1..=5).map(zoned)));
@@ -305,7 +310,7 @@ async fn removing_a_node_that_never_was_a_member_lists_the_members() {
 async fn adding_a_node_that_goes_silent_fails_and_leaves_no_change_open() {
     let network = Network::new();
     let (stores, _) = cluster(&network, 3).await;
-    let _new = join(&network, 4, &disk(4), 1).await.unwrap();
+    let _new = start_new(&network, 4, &view(3)).await;
     let silence = async {
         stores[0].viewed(2).await.unwrap();
         network.links.isolate(NodeId::new(4));

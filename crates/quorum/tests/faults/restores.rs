@@ -231,8 +231,8 @@ async fn hints_on_disk_are_replayed_once_and_only_in_their_cluster() {
     settle().await;
     let (backup, _) = restored(&one, 11).await;
     one.shutdown().await;
-    assert_eq!(invalid_field(start(&network(2), &disk(21)).await), Some("hints"));
-    assert_eq!(invalid_field(start(&network(1), &backup).await), Some("hints"));
+    assert_eq!(invalid_field(start(&network(2), &disk(21)).await).as_deref(), Some("hints"));
+    assert_eq!(invalid_field(start(&network(1), &backup).await).as_deref(), Some("hints"));
 
     let one = start(&production, &disks[0]).await.unwrap();
     assert_eq!(one.progress().hints_queued, KEYS);

@@ -107,7 +107,7 @@ fn no_configured_duration_panics_a_node() {
         change(&mut config);
         let recovered = Recovered { store: StoreId::new(1), ..Recovered::default() };
         let error = Node::new(config, recovered, BootId::new(1), 1, Time::ZERO).expect_err("it overflows");
-        assert_eq!(error.field, field);
+        assert_eq!(error.field(), field);
     }
     let taken: [Change; 5] = [
         |config| config.drift_max = Duration::from_secs(3600),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, Rng, Time};
-use quorate_quorum::error::ConfigError;
+use quorate_quorum::error::InvalidConfig;
 use quorate_quorum::procedure::{Completed, Procedure, ProcedureError};
 use quorate_quorum::protocol::{Input, Node, OperationId, Output};
 use quorate_quorum::status::Event;
@@ -291,13 +291,13 @@ fn misconfigure(config: Config, disk: &Disk, options: &Options) -> Result<(), Vi
     Ok(())
 }
 
-fn start(config: Config, recovered: Recovered) -> Result<Node, ConfigError> {
+fn start(config: Config, recovered: Recovered) -> Result<Node, InvalidConfig> {
     Node::new(config, recovered, BootId::new(1), 1, Time::ZERO)
 }
 
 fn demand_refusal(field: &str, config: Config, recovered: Recovered) -> Result<(), Violation> {
     match start(config, recovered).map(drop) {
-        Err(error) if error.field == field => Ok(()),
+        Err(error) if error.field() == field => Ok(()),
         other => {
             Err(Violation::new("a mistaken start is refused", format!("expected {field}, got {other:?}")))
         }

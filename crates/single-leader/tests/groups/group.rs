@@ -113,6 +113,6 @@ pub(super) async fn settle() {
     tokio::time::sleep(Duration::from_secs(10)).await;
 }
 
-pub(super) fn invalid_field(started: Result<(), StartError>) -> Option<&'static str> {
-    if let Err(StartError::Config(error)) = started { Some(error.field) } else { None }
+pub(super) fn invalid_field(started: Result<(), StartError>) -> Option<String> {
+    if let Err(StartError::Config(error)) = started { Some(error.field().to_owned()) } else { None }
 }

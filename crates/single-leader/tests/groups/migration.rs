@@ -79,5 +79,8 @@ async fn the_migration_resumes_after_a_crash_at_any_batch() {
 #[tokio::test(start_paused = true)]
 async fn a_leaders_format_1_storage_is_refused_by_another_node() {
     let mut group = Group::new(|node| Config::new(node, 1..=2));
-    assert_eq!(invalid_field(group.try_start(Config::new(2, 1..=2), format_1()).await), Some("node"));
+    assert_eq!(
+        invalid_field(group.try_start(Config::new(2, 1..=2), format_1()).await).as_deref(),
+        Some("node")
+    );
 }

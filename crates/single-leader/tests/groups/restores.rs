@@ -130,7 +130,10 @@ async fn a_single_node_leads_from_its_backup() {
 async fn another_nodes_backup_and_an_unfinished_restore_are_refused() {
     let mut group = Group::of(2).await;
     let mut disk = restored(&group, 1).await;
-    assert_eq!(invalid_field(group.try_start(Config::new(2, [1, 2]), disk.clone()).await), Some("node"));
+    assert_eq!(
+        invalid_field(group.try_start(Config::new(2, [1, 2]), disk.clone()).await).as_deref(),
+        Some("node")
+    );
     disk.write(&[Write::State { name: StateName(0xff01), value: vec![0].into() }]).unwrap();
     let started = group.try_start(Config::new(1, [1, 2]), disk).await;
     assert!(matches!(started, Err(StartError::Storage(StorageError::Damaged { .. }))));

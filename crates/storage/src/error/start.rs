@@ -1,15 +1,16 @@
 use quorate_core::Outcome;
 
-use super::ConfigError;
+use super::InvalidConfig;
 use crate::StorageError;
 
 /// Why a node failed to start. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The configuration is invalid.
+    /// The configuration is invalid, or contradicts the transport or the stored state. The field `recovered`
+    /// means that the stored state is unusable.
     #[error(transparent)]
-    Config(#[from] ConfigError),
+    Config(#[from] InvalidConfig),
     /// The storage cannot be read, or belongs to [another replication style](StorageError::Taken).
     #[error(transparent)]
     Storage(#[from] StorageError),
@@ -19,9 +20,6 @@ pub enum StartError {
     /// The system's random number generator failed.
     #[error("node not started: the system's random number generator failed: {0}")]
     Random(String),
-    /// New storage has heard from no seed. The text gives the reason for each.
-    #[error("node not started: no seed answered within 30 s: {0}")]
-    Seeds(String),
     /// New storage has neither found a cluster behind its seed nor formed one in time. The text gives the
     /// reason.
     #[error("node not started: it could not join or form a cluster: {0}")]

@@ -18,7 +18,7 @@ use quorate_transport::{Body, Incoming, Lane, NodeIdentity, ProtocolId, Transpor
 use tokio::task::spawn_blocking;
 
 use self::stop_checks::StopChecks;
-use crate::error::{ConfigError, StartError, WireError};
+use crate::error::{InvalidConfig, StartError, WireError};
 use crate::io::Urgency;
 use crate::{StateName, Storage, StorageError, Write};
 
@@ -95,23 +95,24 @@ pub fn send(network: &Network, to: NodeId, head: Bytes, slices: Vec<Bytes>, urge
 }
 
 /// Rejects a transport that belongs to another node.
-pub fn check_node(transport: &dyn Transport, node: NodeId) -> Result<(), ConfigError> {
+pub fn check_node(transport: &dyn Transport, node: NodeId) -> Result<(), InvalidConfig> {
     let local = transport.local().node;
     if local == node {
         return Ok(());
     }
-    let error = ConfigError { field: "node", reason: "must equal the transport's node ID" };
-    Err(error.logged(format_args!("got {node}, the transport's is {local}")))
+    Err(InvalidConfig::new("node", node.get(), format_args!("the transport's node ID, {local}")))
 }
 
 /// Rejects named byte limits that allow a message too long for the transport, which would block replication.
-pub fn fit(transport: &dyn Transport, limits: &[(&'static str, usize)]) -> Result<(), ConfigError> {
+pub fn fit(transport: &dyn Transport, limits: &[(&'static str, usize)]) -> Result<(), InvalidConfig> {
     let room = transport.body_max().saturating_sub(HEAD_BYTES_MAX);
     match limits.iter().find(|(_, bytes)| *bytes > room) {
         Some((field, bytes)) => {
-            let error =
-                ConfigError { field, reason: "must be at least 64 KiB below the transport's `body_max`" };
-            Err(error.logged(format_args!("got {bytes} bytes, `body_max` is {}", transport.body_max())))
+            let allowed = format!(
+                "at least 64 KiB below the transport's `body_max`, which is {}",
+                transport.body_max()
+            );
+            Err(InvalidConfig::new(*field, bytes, allowed))
         }
         None => Ok(()),
     }

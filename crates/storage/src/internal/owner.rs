@@ -5,19 +5,21 @@
 use bytes::Bytes;
 use quorate_core::NodeId;
 
-use crate::error::ConfigError;
+use crate::error::InvalidConfig;
 use crate::{StateName, Write};
 
 /// The error for storage that `node` does not own. Format 1 does not always name the `owner`.
-pub fn wrong_node(node: NodeId, owner: Option<NodeId>) -> ConfigError {
-    let reason = "the storage belongs to another node and was not changed; use this node's own storage or an empty one";
+pub fn wrong_node(node: NodeId, owner: Option<NodeId>) -> InvalidConfig {
     let owner = owner.map_or_else(|| "unknown".to_owned(), |owner| owner.to_string());
-    ConfigError { field: "node", reason }
-        .logged(format_args!("this is node {node}, the storage's node is {owner}"))
+    let reason = format!(
+        "the storage belongs to another node and was not changed (this is node {node}, the storage's node is {owner}); use \
+         this node's own storage or an empty one"
+    );
+    InvalidConfig::conflict("node", reason)
 }
 
 /// Checks the `stored` entry, or returns the write that creates it.
-pub fn bind(name: StateName, stored: Option<&Bytes>, node: NodeId) -> Result<Option<Write>, ConfigError> {
+pub fn bind(name: StateName, stored: Option<&Bytes>, node: NodeId) -> Result<Option<Write>, InvalidConfig> {
     let Some(stored) = stored else {
         let value = [&[VERSION][..], &node.get().to_le_bytes()].concat();
         return Ok(Some(Write::State { name, value: value.into() }));
@@ -26,10 +28,9 @@ pub fn bind(name: StateName, stored: Option<&Bytes>, node: NodeId) -> Result<Opt
     match owner.map(|id| NodeId::new(u64::from_le_bytes(*id))) {
         Some(owner) if owner == node => Ok(None),
         Some(owner) => Err(wrong_node(node, Some(owner))),
-        None => Err(ConfigError {
-            field: "recovered",
-            reason: "stored metadata is corrupt or from a newer version",
-        }),
+        None => {
+            Err(InvalidConfig::conflict("recovered", "stored metadata is corrupt or from a newer version"))
+        }
     }
 }
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_storage::error::{ConfigError, StartError};
+use quorate_storage::error::{InvalidConfig, StartError};
 use quorate_storage::internal::checksum::Location;
 use quorate_storage::{Key, KeyspaceId, Storage, Write};
 
@@ -29,7 +29,11 @@ pub(crate) fn choose(
 ) -> Result<KeyspaceId, StartError> {
     let is_taken = |id| config.keyspaces.contains_key(&id) || stored.contains(&id);
     if is_taken(SPARE) {
-        return if is_taken(USUAL) { Err(NO_KEYSPACE.into()) } else { Ok(USUAL) };
+        return if is_taken(USUAL) {
+            Err(InvalidConfig::conflict("keyspaces", NO_KEYSPACE).into())
+        } else {
+            Ok(USUAL)
+        };
     }
     if !is_taken(USUAL) {
         let has_moved = !storage.scan(SPARE, &[], 1)?.records.is_empty();
@@ -54,7 +58,5 @@ pub(crate) fn choose(
     Ok(SPARE)
 }
 
-const NO_KEYSPACE: ConfigError = ConfigError {
-    field: "keyspaces",
-    reason: "the hints need the ID 0xffffff48 or 0xff48494e, and both are in use; give the newer keyspace another ID",
-};
+const NO_KEYSPACE: &str =
+    "the hints need the ID 0xffffff48 or 0xff48494e, and both are in use; give the newer keyspace another ID";

@@ -79,7 +79,7 @@ impl Run {
         if let Err(error) = validity {
             let is_sure = unconfirmed.is_empty() || !(1..=View::REPLICAS_MAX).contains(&replicas);
             return match is_sure {
-                true => Err(ProcedureError::Invalid(error.reason)),
+                true => Err(ProcedureError::Invalid(error)),
                 false => Ok(Step::Wait(Phase::Connecting, unconfirmed)),
             };
         }

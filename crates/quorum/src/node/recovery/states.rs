@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, StoreId};
-use quorate_storage::error::{ConfigError, WireError};
+use quorate_storage::error::{InvalidConfig, WireError};
 use quorate_storage::internal::checksum::Location;
 use quorate_storage::internal::owner::wrong_node;
 use quorate_storage::internal::wire::Reader;
@@ -73,10 +73,9 @@ impl States {
         config: &Config,
         recovered: &Recovered,
         source: Option<StoreId>,
-    ) -> Result<Self, ConfigError> {
-        let states = Self::read(recovered).map_err(|_| ConfigError {
-            field: "recovered",
-            reason: "stored metadata is corrupt or from a newer version",
+    ) -> Result<Self, InvalidConfig> {
+        let states = Self::read(recovered).map_err(|_| {
+            InvalidConfig::conflict("recovered", "stored metadata is corrupt or from a newer version")
         })?;
         states.check(config, source.unwrap_or(recovered.store))?;
         Ok(states)
@@ -119,7 +118,7 @@ impl States {
     }
 
     /// Rejects a configuration that contradicts the stored state of `store`.
-    fn check(&self, config: &Config, store: StoreId) -> Result<(), ConfigError> {
+    fn check(&self, config: &Config, store: StoreId) -> Result<(), InvalidConfig> {
         let view = self.views.as_ref().map(|views| &views.current);
         let is_foreign = match (&self.roster, view, self.standing) {
             (Some(roster), ..) => {
@@ -138,18 +137,18 @@ impl States {
         }
         let Some(view) = view else { return Ok(()) };
         let rejected = |reason| {
-            Err(ConfigError { field: "view", reason }
-                .logged(format_args!("got {:?}, stored {view:?}", config.view)))
+            let reason = format!("{reason} (got {:?}, stored {view:?})", config.view);
+            Err(InvalidConfig::conflict("view", reason))
         };
         if view.epoch == config.view.epoch && *view != config.view {
-            let reason = "differs from the stored view of the same epoch; restore it, and change members with a joint view";
+            let reason = "differs from the stored view of the same epoch; restore it, and change members with `add_node` or `remove_node`";
             return rejected(reason);
         }
         let replicas =
             self.plan.as_ref().filter(|(epoch, _)| *epoch == view.epoch).map(|(_, plan)| plan.replicas);
         let is_planned = replicas == Some(config.view.replicas);
         if view.epoch < config.view.epoch && !is_planned && !config.view.may_follow(view) {
-            let reason = "cannot follow the stored view; restore it, and change members with a joint view";
+            let reason = "cannot follow the stored view; restore it, and change members with `add_node` or `remove_node`";
             return rejected(reason);
         }
         Ok(())

@@ -260,7 +260,7 @@ impl Coordinator {
             token.dependencies.merge(&causes);
         }
         let mut values = if is_hidden(cx, merged) { Vec::new() } else { merged.values() };
-        let merge = cx.config.keyspaces.get(&pending.key.keyspace).and_then(|keyspace| keyspace.merge);
+        let merge = cx.config.keyspaces.get(&pending.key.keyspace).and_then(|keyspace| keyspace.merge());
         if let Some(merge) = merge {
             values = merge_values(merge, values);
             if values.len() > 1 {

@@ -225,7 +225,7 @@ fn check_request(
     let Some(keyspace) = cx.config.keyspaces.get(&key.keyspace) else {
         return invalid("key", "its keyspace is not in `Config::keyspaces`");
     };
-    let manner = keyspace.manner;
+    let manner = keyspace.manner();
     let kind = keyspace.kind();
     if !is_supported(action, manner) {
         return invalid("action", "not supported by the keyspace's consistency mode");

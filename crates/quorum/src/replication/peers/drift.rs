@@ -95,7 +95,7 @@ impl Peers {
         }
         self.drift.check_at = cx.now + CHECK_INTERVAL;
         let mut keyspaces = cx.config.keyspaces.values();
-        self.drift.has_timestamps = keyspaces.clone().any(|keyspace| keyspace.manner == Manner::LastWriter);
+        self.drift.has_timestamps = keyspaces.clone().any(|keyspace| keyspace.manner() == Manner::LastWriter);
         // A map orders the concurrent values of a field by their times.
         let has_map = keyspaces.any(|keyspace| keyspace.data_type() == Some(DataType::Map));
         if !self.drift.has_timestamps && !has_map {

@@ -292,7 +292,7 @@ impl Replica {
             let removed = VersionVector::from_counts([(actor, purged)]).map_err(|_| Refusal::TooLarge)?;
             set.remove(&removed).map_err(|_| Refusal::TooLarge)?;
         }
-        let merge = cx.config.keyspaces.get(&key.keyspace).and_then(|keyspace| keyspace.merge);
+        let merge = cx.config.keyspaces.get(&key.keyspace).and_then(|keyspace| keyspace.merge());
         let mut context = context.clone();
         let mut declined = Vec::new();
         if let (Some(merge), Some(_)) = (merge, &sibling.value) {

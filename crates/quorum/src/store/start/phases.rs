@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use quorate_core::{BootId, Time};
+use quorate_core::{BootId, Checkable, InvalidConfig, Time};
 use quorate_driver::Inbox;
 use quorate_driver::init::{Enrolment, Key, Service};
 use quorate_driver::simulation::in_order;
 use quorate_storage::Recovered;
-use quorate_storage::error::{ConfigError, StartError};
+use quorate_storage::error::StartError;
 use quorate_storage::internal::driver;
 use quorate_storage::internal::driver::alarms::Events;
 use tokio::sync::watch;
@@ -16,10 +16,11 @@ use super::storage::{OpenStorage, Recovery};
 use super::{Builder, QUORUM_PROTOCOL};
 use crate::node::catalog::{self, Catalog};
 use crate::node::{Node, recovery};
+use crate::store::address_book::AddressBook;
 use crate::store::drain::Gate;
+use crate::store::formation::{find_cluster, own_address};
 use crate::store::host::{Protocols, StoreHost};
 use crate::store::remote::CLIENT_PROTOCOL;
-use crate::store::seeds::{AddressBook, Seeds, own_address};
 use crate::store::server::Server;
 use crate::store::{Shared, Store};
 use crate::types::config::Start;
@@ -46,7 +47,7 @@ impl Builder {
     /// The order of the phases has these reasons:
     ///
     /// 1. The settings are checked first, because the search for the cluster can take long.
-    /// 2. The storage comes before the view. A stored view lets the node restart while its seeds are down.
+    /// 2. The storage comes before the view. A stored view lets the node restart while the others are down.
     /// 3. The sizes depend on the replication factor of that view.
     /// 4. The node is built before its protocols are registered, so a node that refuses its storage receives
     ///    no message.
@@ -54,7 +55,7 @@ impl Builder {
     ///    running.
     pub(super) async fn recover_and_start(mut self) -> Result<Store, StartError> {
         driver::check_node(&*self.transport, self.config.node)?;
-        self.seeds.prepare(&mut self.config)?;
+        self.check_seed()?;
         let Recovery { metadata, storage } = self.recover_storage().await?;
         let enrolment = self.enrolment();
         // The search replaces the configured view with the cluster's.
@@ -73,9 +74,30 @@ impl Builder {
         Ok(store)
     }
 
+    /// Checks the settings before a long wait, and sets how a restored backup starts.
+    fn check_seed(&mut self) -> Result<(), InvalidConfig> {
+        let Some(seed) = &self.seed else { return Ok(()) };
+        seed.check()?;
+        let zone = "none; give `Config::for_node` a `Member` with the zone";
+        InvalidConfig::require(seed.zone.is_none(), "seed.zone", &seed.zone, zone)?;
+        let autopilot = "none, because only Raft uses it";
+        InvalidConfig::require(seed.autopilot.is_none(), "seed.autopilot", seed.autopilot, autopilot)?;
+        let priority = seed.leader_priority;
+        InvalidConfig::require(
+            priority == 0,
+            "seed.leader_priority",
+            priority,
+            "0, because only Raft uses it",
+        )?;
+        self.config.check()?;
+        // The search decides for empty storage. A restore is an act that creates a cluster.
+        self.config.start = Start::Found;
+        Ok(())
+    }
+
     /// The part that a node with a seed has in `init`.
     fn enrolment(&self) -> Option<Enrolment> {
-        let Seeds::Name(seed) = &self.seeds else { return None };
+        let seed = self.seed.as_ref()?;
         let service = Service {
             key: Key::Store(self.protocol.get().into()),
             name: self.service.clone().unwrap_or_else(|| format!("store {}", self.protocol)),
@@ -103,14 +125,19 @@ impl Builder {
             self.config.start = Start::Found;
         }
         let join = Join { member, is_new: stored.is_none() };
-        if let Some(enrolment) = enrolment {
-            if let Some(view) = &stored {
-                enrolment.note_data(view.nodes());
-            }
-            enrolment.publish();
+        let (Some(seed), Some(enrolment)) = (&self.seed, enrolment) else {
+            return Ok(Found { addresses: Addresses::default(), join });
+        };
+        if let Some(view) = &stored {
+            enrolment.note_data(view.nodes());
         }
-        let cluster =
-            self.seeds.find(&self.transport, self.protocol, &self.config, stored, enrolment).await?;
+        enrolment.publish();
+        // Only storage without a view needs the other nodes.
+        if let Some(view) = stored {
+            self.config.view = view;
+            return Ok(Found { addresses: Addresses::default(), join });
+        }
+        let cluster = find_cluster(&self.transport, self.protocol, seed, enrolment, member, replicas).await?;
         self.config.view = cluster.view;
         self.config.start = cluster.start;
         Ok(Found { addresses: cluster.addresses, join })
@@ -118,17 +145,18 @@ impl Builder {
 
     /// Checks that the largest record fits in a message, also at the replication factor to which the
     /// autopilot will change.
-    fn check_sizes(&self) -> Result<(), ConfigError> {
+    fn check_sizes(&self) -> Result<(), InvalidConfig> {
         let replicas = self.config.view.replicas.max(self.autopilot.unwrap_or(0));
         let needed = self.config.message_bytes_max(replicas);
         let room = self.transport.body_max();
         if needed <= room {
             return Ok(());
         }
-        let reason =
-            "the largest record does not fit in a message; lower it or raise the transport's `body_max`";
-        let error = ConfigError { field: "record_bytes_max", reason };
-        Err(error.logged(format_args!("a message needs {needed} bytes, `body_max` is {room}")))
+        let reason = format!(
+            "the largest record does not fit in a message (it needs {needed} bytes, `body_max` is {room}); lower it or \
+             raise the transport's `body_max`"
+        );
+        Err(InvalidConfig::conflict("record_bytes_max", reason))
     }
 
     /// Builds the state machine, with all that it must know before its first input.
@@ -176,7 +204,7 @@ impl Builder {
         replicas_wanted: Option<u8>,
     ) -> Store {
         let config = self.config;
-        let mut addresses = AddressBook::new(Arc::clone(&self.transport), self.protocol, self.seeds);
+        let mut addresses = AddressBook::new(Arc::clone(&self.transport), self.protocol, self.seed);
         addresses.update(core.addresses());
         let events = Events::new(config.node, self.observer);
         let disk = storage.disk.shared.clone();
@@ -216,7 +244,7 @@ impl Builder {
 impl Builder {
     /// Has a node with a seed add itself to a cluster that lacks it.
     fn join(&self, core: &mut Node, found: &Found) {
-        let Seeds::Name(seed) = &self.seeds else { return };
+        let Some(seed) = &self.seed else { return };
         if let Some(rises_to) = self.autopilot {
             core.start_autopilot(found.join.member, Sizing { size: seed.size, rises_to });
         } else {

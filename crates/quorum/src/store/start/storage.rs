@@ -1,7 +1,7 @@
 //! Opens a node's storage and its hint log.
 
 use quorate_core::ClusterId;
-use quorate_storage::error::{ConfigError, StartError};
+use quorate_storage::error::{InvalidConfig, StartError};
 use quorate_storage::internal::driver::cluster_name::ClusterName;
 use quorate_storage::internal::shared::SharedStorage;
 use quorate_storage::internal::{driver, restored};
@@ -89,7 +89,7 @@ impl Reader {
         let is_new_cluster = is_restored && self.config.start == Start::Found;
         let is_own = |id: ClusterId| id == cluster.id || (cluster.is_adopted && !id.is_named());
         if log.cluster()?.is_some_and(|id| !is_own(id) || is_new_cluster) {
-            return Err(FOREIGN_HINTS.into());
+            return Err(InvalidConfig::conflict("hints", FOREIGN_HINTS).into());
         }
         if !cluster.is_tentative() {
             log.set_cluster(cluster.id)?;
@@ -98,7 +98,5 @@ impl Reader {
     }
 }
 
-const FOREIGN_HINTS: ConfigError = ConfigError {
-    field: "hints",
-    reason: "the log holds hints of another cluster, or of the one that was backed up; give this node an empty log",
-};
+const FOREIGN_HINTS: &str =
+    "the log holds hints of another cluster, or of the one that was backed up; give this node an empty log";

@@ -62,7 +62,7 @@ impl Store {
         let shared = &self.0;
         Encoding {
             is_self_describing: !(allows_bincode && shared.encodings.bincode_keyspaces.contains(&keyspace)),
-            has_merge: shared.keyspaces.get(&keyspace).is_some_and(|keyspace| keyspace.merge.is_some()),
+            has_merge: shared.keyspaces.get(&keyspace).is_some_and(|keyspace| keyspace.merge().is_some()),
             value_bytes_max: shared.encodings.value_bytes_max,
         }
     }

@@ -1,17 +1,13 @@
 //! A merge function for a keyspace of serde values.
 
-use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
-
 use bytes::Bytes;
 use quorate_core::Schema;
-use quorate_storage::MergeFn;
 use quorate_transport::codec::Codec;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::encoding::{CODEC, decode};
-use crate::types::keyspace::{Keyspace, unmerged};
+use crate::types::keyspace::{Definition, Keyspace, unmerged};
 
 /// A value that can absorb a concurrent one, like a state-based CRDT. Pass the type to
 /// [`Keyspace::merged_as`].
@@ -47,21 +43,14 @@ impl Keyspace {
     /// A causal keyspace whose siblings are combined by `T`'s [`Merge`].
     #[cfg_attr(docsrs, doc(cfg(feature = "typed")))]
     pub fn merged_as<T: Merge>() -> Self {
-        let merge: MergeFn = merge::<T>;
-        TYPED_MERGES.lock().unwrap_or_else(PoisonError::into_inner).insert(merge as usize);
-        Self::merged(merge)
+        Self(Definition::MergedTyped(merge::<T>))
     }
 
     /// Whether it has a merge function that may expect bincode.
     pub(crate) fn has_untyped_merge(&self) -> bool {
-        let typed = TYPED_MERGES.lock().unwrap_or_else(PoisonError::into_inner);
-        self.merge.is_some_and(|merge| !typed.contains(&(merge as usize)))
+        matches!(self.0, Definition::Merged(_))
     }
 }
-
-/// The addresses of the functions that `merged_as` has handed out. `Keyspace` is a released type that cannot
-/// gain a field for this.
-static TYPED_MERGES: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 
 fn merge<T: Merge>(first: &[u8], second: &[u8]) -> Bytes {
     let Some(mut merged) = read::<T>(first) else { return unmerged() };

@@ -140,7 +140,7 @@ mod nullable {
     }
 }
 
-/// The serde form of a [`Keyspace`]. It starts with the variants of [`Manner`], which was that form.
+/// The serde form of a [`Keyspace`]. Saved configs depend on its name and on the order of its variants.
 #[derive(Deserialize, Serialize)]
 #[serde(rename = "Manner", rename_all = "snake_case")]
 enum KeyspaceName {
@@ -158,7 +158,7 @@ enum KeyspaceName {
 impl Serialize for Keyspace {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let name = match self.kind() {
-            Kind::Plain(_) if self.merge.is_some() => {
+            Kind::Plain(_) if self.merge().is_some() => {
                 return Err(S::Error::custom(
                     "a merge function cannot be serialized; add that keyspace after loading",
                 ));
@@ -182,7 +182,7 @@ impl<'de> Deserialize<'de> for Keyspace {
             KeyspaceName::Causal => Self::CAUSAL,
             KeyspaceName::LastWriter => Self::LAST_WRITER,
             KeyspaceName::Register => Self::REGISTER,
-            KeyspaceName::Consensus => Self { manner: Manner::Consensus, merge: None },
+            KeyspaceName::Consensus => Self::CONSENSUS,
             KeyspaceName::Set => Self::SET,
             KeyspaceName::Map => Self::MAP,
             KeyspaceName::Counter => Self::COUNTER,

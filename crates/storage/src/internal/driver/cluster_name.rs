@@ -8,7 +8,7 @@ use quorate_core::ClusterId;
 
 use super::SyncedWrite;
 use crate::StateName;
-use crate::error::ConfigError;
+use crate::error::InvalidConfig;
 use crate::internal::checksum::Location;
 use crate::internal::restored;
 
@@ -28,7 +28,7 @@ impl ClusterName {
         states: &[(StateName, Bytes)],
         cluster: ClusterId,
         adopting: Option<ClusterId>,
-    ) -> Result<Self, ConfigError> {
+    ) -> Result<Self, InvalidConfig> {
         let location = Location::from(STATE_NAME);
         let is_new = states.is_empty() || !matches!(restored::source(states), Ok(None));
         let entry = states.iter().find(|(name, value)| *name == STATE_NAME && !value.is_empty());
@@ -40,14 +40,12 @@ impl ClusterName {
             return Ok(Self { id: cluster, is_adopted, unstored });
         };
         let [id @ .., adopted]: [u8; 9] =
-            location.verify(stored).and_then(|it| it.first_chunk().copied()).ok_or(CORRUPT)?;
+            location.verify(stored).and_then(|it| it.first_chunk().copied()).ok_or_else(corrupt)?;
         match ClusterId::new(u64::from_le_bytes(id)) {
             id if id == adopting.unwrap_or(cluster) => {
                 Ok(Self { id, is_adopted: adopted == 1, unstored: None })
             }
-            stored => {
-                Err(OTHER_CLUSTER.logged(format_args!("got cluster ID {cluster}, the storage's is {stored}")))
-            }
+            stored => Err(other_cluster(cluster, stored)),
         }
     }
 
@@ -65,15 +63,20 @@ impl ClusterName {
 }
 
 pub(crate) const STATE_NAME: StateName = StateName(0xff05);
-const CORRUPT: ConfigError = ConfigError {
-    field: "recovered",
-    reason: "the stored cluster name is corrupt; start this node on empty storage, or restore a backup",
-};
-const OTHER_CLUSTER: ConfigError = ConfigError {
-    field: "cluster",
-    reason: "the storage belongs to a cluster with another name and was not changed; use that name or empty storage, or copy the data \
-             into a new cluster: take a backup, `restore` it into empty storage and start that under the new name",
-};
+
+fn corrupt() -> InvalidConfig {
+    let reason = "the stored cluster name is corrupt; start this node on empty storage, or restore a backup";
+    InvalidConfig::conflict("recovered", reason)
+}
+
+fn other_cluster(cluster: ClusterId, stored: ClusterId) -> InvalidConfig {
+    let reason = format!(
+        "the storage belongs to a cluster with another name and was not changed (got cluster ID {cluster}, the storage's is \
+         {stored}); use that name or empty storage, or copy the data into a new cluster: take a backup, `restore` it into \
+         empty storage and start that under the new name"
+    );
+    InvalidConfig::conflict("cluster", reason)
+}
 
 #[cfg(test)]
 mod tests {

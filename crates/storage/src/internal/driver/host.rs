@@ -22,7 +22,7 @@ use super::cluster_name::ClusterName;
 use super::health::{HealthCheck, HealthChecks};
 use super::stop_checks::{Mailbox, Redundancy, StopChecks};
 use super::{Stop, SyncedWrite, check_node, connect, fit, recover, send};
-use crate::error::{ConfigError, StartError, StopReason, WireError};
+use crate::error::{InvalidConfig, StartError, StopReason, WireError};
 use crate::internal::LOG_TARGET;
 use crate::internal::Source;
 use crate::internal::shared::SharedStorage;
@@ -86,7 +86,7 @@ pub async fn open<R: Send + 'static, C>(
     limits: &[(&'static str, usize)],
     storage: impl Storage,
     read: fn(&dyn Storage) -> Result<R, StorageError>,
-    new: impl FnOnce(R, BootId) -> Result<C, ConfigError>,
+    new: impl FnOnce(R, BootId) -> Result<C, InvalidConfig>,
 ) -> Result<(C, Box<dyn Storage>), StartError> {
     check_node(transport, node)?;
     fit(transport, limits)?;
