@@ -148,6 +148,19 @@ fn the_layout_is_frozen() {
     assert_eq!(measured, FROZEN, "\n{}\n", text.join("\n"));
 }
 
+/// The previous release decodes it as a later value, and counts that as an acknowledgement.
+#[test]
+fn a_replica_that_catches_up_answers_with_a_later_value_of_one_nanosecond() {
+    let (_, mut message) = samples().into_iter().find(|(name, _)| *name == "later").unwrap();
+    let Body::Reply { call, .. } = message.body else { panic!("a reply") };
+    for (later, stamp) in [(None, 0u64), (Some(HybridStamp::from_u64(11)), 11)] {
+        message.body = Body::Reply { call, answer: Answer::CatchingUp { later } };
+        let whole = wire::encode_whole(&message);
+        assert_eq!(whole[54..], [&[8][..], &stamp.to_le_bytes(), &1u64.to_le_bytes()].concat());
+        assert_eq!(wire::decode(whole).unwrap(), message);
+    }
+}
+
 #[test]
 fn the_header_bytes_are_as_documented() {
     let (_, message) = samples().remove(0);

@@ -197,7 +197,10 @@ impl Coordinator {
         }
         // The operation has finished, so its write is not repeated with a later timestamp. The replica needs
         // no hint either, because it holds a newer value.
-        let answer = if let Answer::Later { .. } = answer { Answer::Done } else { answer };
+        let answer = match answer {
+            Answer::Later { .. } | Answer::CatchingUp { .. } => Answer::Done,
+            answer => answer,
+        };
         if answer == Answer::Done {
             self.accepted_late(reply);
         }
@@ -218,6 +221,10 @@ impl Coordinator {
         if pending.manner == Manner::Consensus && cx.now > pending.deadline {
             return self.give_up(cx, pending);
         }
+        let answer = match answer {
+            Answer::CatchingUp { later } => pending.note_catching_up(reply.from, later),
+            answer => answer,
+        };
         match answer {
             Answer::Refused(refusal) => return self.refused(cx, pending, at, refusal),
             Answer::Later { stamp, .. } if !write_order::accepts_later(cx, &pending, stamp) => {
@@ -274,7 +281,8 @@ impl Coordinator {
         if let Phase::Mint = pending.phase {
             return self.dot_refused(cx, pending, refusal);
         }
-        let usable = |node| pending.round.is_usable(node);
+        // A replica that is catching up counts only if all replicas answer.
+        let usable = |node| pending.round.is_usable(node) && !pending.round.catching_up.contains(&node);
         if refusal.is_final() && pending.round.tally.shortfall(usable).is_some() {
             return self.give_up(cx, pending);
         }

@@ -240,6 +240,12 @@ pub enum Answer {
         /// A lower bound on how long the replica has held it. Only a coordinator of release 0.1.5 reads it.
         held: Duration,
     },
+    /// For [`Ask::Write`] of a last-writer-wins value: the replica has yet to get back the records of a lost
+    /// disk, so it may have acknowledged a later timestamp than it knows.
+    CatchingUp {
+        /// The stored value's timestamp if that is later. Otherwise the write is durable.
+        later: Option<HybridStamp>,
+    },
     /// The replica rejected the request.
     Refused(Refusal),
 }

@@ -283,8 +283,8 @@ async fn a_new_disk_gets_the_records_from_before_all_clocks_were_set_back() {
 
 /// The two nodes confirm each other's clock, and so acknowledge a put from the future.
 #[tokio::test(start_paused = true)]
-async fn a_delete_fails_after_an_overlapping_put_of_two_nodes_that_restarted_with_a_fast_clock() {
-    for (put_level, delete_level) in [(Level::ONE, Level::ALL), (Level::QUORUM, Level::QUORUM)] {
+async fn two_of_five_nodes_that_restart_cut_off_with_a_fast_clock_take_no_put() {
+    for put_level in [Level::ONE, Level::QUORUM] {
         let mut cluster = Cluster::new(5).await;
         for inside in 1..=2 {
             for outside in 3..=5 {
@@ -294,13 +294,15 @@ async fn a_delete_fails_after_an_overlapping_put_of_two_nodes_that_restarted_wit
         cluster.restart_with_clock(1, HOUR).await;
         cluster.restart_with_clock(2, HOUR).await;
         sleep(3 * SECOND).await;
-        let mut key = 0;
-        while cluster.sessions(1).at(put_level).put(key.to_string(), "old").await.is_err() {
-            key += 1;
-            assert!(key < 20, "the two nodes are a quorum of no key");
+        // The two nodes are a quorum of some of these keys.
+        for key in 0..20 {
+            let refusal = cluster.sessions(1).at(put_level).put(key.to_string(), "old").await.unwrap_err();
+            assert_eq!(refusal.outcome(), quorate_core::Outcome::NotDone);
         }
         cluster.network.heal_all();
         sleep(2 * SECOND).await;
-        cluster.sessions(3).at(delete_level).delete(key.to_string()).await.unwrap_err();
+        for key in 0..20 {
+            cluster.sessions(3).delete(key.to_string()).await.unwrap();
+        }
     }
 }

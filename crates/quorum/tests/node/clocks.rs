@@ -220,3 +220,43 @@ fn a_quorum_read_does_not_go_back_behind_a_write_that_one_replica_has_shown() {
     cluster.cut = vec![(1, 2), (1, 3)];
     assert_eq!(values(cluster.call(3, &k, read(Level::QUORUM))).0, [bytes("new")]);
 }
+
+/// Nodes 1 and 2 hold a value with a fast timestamp. Node 2 is then cut off, and node 1 loses its disk.
+fn with_a_replaced_holder(seed: u64) -> SansIoCluster {
+    let mut cluster = SansIoCluster::new(3, seed, plain);
+    (1..=3).for_each(|node| skew(&mut cluster, node, Duration::from_millis(450)));
+    cluster.crash(3);
+    cluster.call(1, &key(LATEST, "k"), put("earlier", Level::QUORUM)).expect("two are up");
+    cluster.wipe(1);
+    (1..=3).for_each(|node| skew(&mut cluster, node, Duration::ZERO));
+    cluster.cut = vec![(1, 2), (2, 3)];
+    cluster.start(3, Start::Join);
+    cluster.start(1, Start::Join);
+    cluster
+}
+
+#[test]
+fn a_replica_on_a_new_disk_completes_no_quorum_that_may_miss_an_earlier_write() {
+    for seed in SansIoCluster::seeds(10) {
+        for session in [None, Some(Token::new())] {
+            let mut cluster = with_a_replaced_holder(seed);
+            let id = cluster.submit(3, &key(LATEST, "k"), put("later", Level::QUORUM), session);
+            let error = cluster.wait(id).expect_err("only node 2 knows the earlier timestamp");
+            assert!(error.to_string().contains("1 of 2"), "seed {seed}: {error}");
+        }
+    }
+}
+
+#[test]
+fn a_replica_on_a_new_disk_counts_once_all_replicas_answer() {
+    for seed in SansIoCluster::seeds(10) {
+        for level in [Level::QUORUM, Level::ALL] {
+            let (mut cluster, k) = (with_a_replaced_holder(seed), key(LATEST, "k"));
+            // Node 1 still cannot catch up.
+            cluster.cut = vec![(1, 2)];
+            cluster.call(3, &k, put("later", level)).expect("node 3 reaches all");
+            let (found, _) = values(cluster.call(3, &k, read(Level::QUORUM)));
+            assert_eq!(found, [bytes("later")], "seed {seed}, {level:?}");
+        }
+    }
+}

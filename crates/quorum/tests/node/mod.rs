@@ -38,9 +38,9 @@ fn put_after(value: &str, context: Context) -> Action {
 }
 
 /// The replicas in preference order.
-fn owners_of(cluster: &SansIoCluster, key: &quorate_storage::Key) -> Vec<u64> {
+pub(crate) fn owners_of(cluster: &SansIoCluster, key: &quorate_storage::Key) -> Vec<u64> {
     use quorate_quorum::view::{Strategy, ZonedRendezvous};
     let mut owners = Vec::new();
-    ZonedRendezvous.place(key, &cluster.view.members, 3, &mut owners);
+    ZonedRendezvous.place(key, &cluster.view.members, cluster.view.replicas.into(), &mut owners);
     owners.into_iter().map(NodeId::get).collect()
 }

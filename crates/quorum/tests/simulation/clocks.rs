@@ -9,6 +9,7 @@ use quorate_core::NodeId;
 use quorate_quorum::config::{AntiEntropy, Start};
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::{Action, Input};
+use quorate_quorum::session::Token;
 use quorate_quorum::{Config, Level};
 use quorate_sim::{Run, Violation};
 
@@ -24,6 +25,7 @@ pub(super) fn simulate(run: &mut Run) -> Result<(), Violation> {
     let start = || Clocks::start(nodes, all_are_replicas, seed, error_ms);
     order::check(start(), &mut run.swarm)?;
     start().check_cut_off_node()?;
+    start().check_replaced_disk()?;
     start().check_expiry()
 }
 
@@ -95,8 +97,8 @@ impl Clocks {
         for node in &minority {
             self.set_error(*node, self.error_ms);
         }
-        if minority.len() == 1 && self.cluster.rng.chance(300_000) {
-            self.restart(1);
+        if self.cluster.rng.chance(300_000) {
+            minority.iter().for_each(|node| self.restart(*node));
         }
         let before = self.cluster.rng.range(0..8_000);
         self.advance(Duration::from_millis(before));
@@ -110,6 +112,42 @@ impl Clocks {
             return Err(Violation::new(
                 "a cut-off clock hides no later write",
                 format!("the put gave {put:?}"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// A bare quorum acknowledges a put. All clocks are then stepped, one holder loses its disk, and the other
+    /// holders are cut off or not while the key is deleted.
+    fn check_replaced_disk(mut self) -> Result<(), Violation> {
+        let k = key(LATEST, "k");
+        let owners = crate::node::owners_of(&self.cluster, &k);
+        let (holders, others) = owners.split_at(owners.len() / 2 + 1);
+        others.iter().for_each(|node| self.cluster.crash(*node));
+        if let Err(error) = self.cluster.call(holders[0], &k, write(Some("earlier"), Level::QUORUM)) {
+            return Err(Violation::new("right clocks fail no write", error.to_string()));
+        }
+        self.cluster.wipe(holders[0]);
+        for node in 1..=self.nodes {
+            self.set_error(node, self.error_ms);
+        }
+        self.cut_off(&holders[1..]);
+        for node in others.iter().chain(&holders[..1]) {
+            self.cluster.start(*node, Start::Join);
+        }
+        self.advance(SECOND / 4);
+        if self.cluster.rng.chance(300_000) {
+            self.cluster.cut.clear();
+        }
+        let session = self.cluster.rng.chance(300_000).then(Token::new);
+        let delete = self.cluster.submit_within(holders[0], &k, write(None, Level::QUORUM), session, SECOND);
+        let delete = self.cluster.wait(delete);
+        self.cluster.cut.clear();
+        self.advance(5 * SECOND);
+        if delete.is_ok() && (1..=self.nodes).any(|node| self.finds_value(node, Level::ALL)) {
+            return Err(Violation::new(
+                "the later of two overlapping writes wins or fails",
+                "a replica on a new disk has acknowledged a delete that is lost",
             ));
         }
         Ok(())

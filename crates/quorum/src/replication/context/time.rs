@@ -14,7 +14,7 @@ use crate::types::record::Record;
 pub(crate) enum ClockCheck {
     /// It is not known to differ from most of them by more than `drift_max`.
     Agrees,
-    /// No peer has reported a clock to compare it with.
+    /// Too few peers have reported a clock to confirm it. That takes half of the members, and at least two.
     Unknown,
     /// Handshakes in flight will show whether it is too far ahead.
     Pending,

@@ -269,7 +269,9 @@ impl Pending {
     /// It is `Indeterminate` whenever a replica may have stored the write. The other errors promise that
     /// there was no effect.
     pub(super) fn failure(&self) -> Error {
-        let short = self.round.tally.standing();
+        let Round { tally, catching_up, .. } = &self.round;
+        let short = tally.shortfall(|node| tally.has(node) && !catching_up.contains(&node));
+        let short = short.unwrap_or_else(|| tally.standing());
         let unanswered = Error::Unanswered { answered: short.have, needed: short.needed };
         let indeterminate = Error::Indeterminate { acked: short.have, needed: short.needed };
         let refusal = self.round.refusal();

@@ -22,6 +22,8 @@ pub(super) struct Round {
     /// Whether anything was sent again.
     pub(super) has_resent: bool,
     pub(super) hedge: Option<HedgeTimer>,
+    /// The replicas whose answer may miss an earlier write, by the rules of [`write_order`](super::write_order).
+    pub(super) catching_up: Vec<NodeId>,
 }
 
 /// When to ask one more replica, if the replies are late.
@@ -59,7 +61,15 @@ impl Entry {
 
 impl Round {
     pub(super) fn new(tally: Tally, entries: Vec<Entry>) -> Self {
-        Self { tally, entries, resend_at: Time::MAX, resends: 0, has_resent: false, hedge: None }
+        Self {
+            tally,
+            entries,
+            resend_at: Time::MAX,
+            resends: 0,
+            has_resent: false,
+            hedge: None,
+            catching_up: Vec::new(),
+        }
     }
 
     /// The wait before the next resend: longer for large values, and doubled from the second resend on.

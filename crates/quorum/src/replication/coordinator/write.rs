@@ -127,7 +127,7 @@ impl Coordinator {
         let tally = &pending.round.tally;
         let is_met = match pending.sloppy {
             Some(quorum) => sloppy::is_met(cx, &pending, quorum, |node| tally.has(node)),
-            None => tally.is_met(),
+            None => tally.is_met() && pending.covers_earlier_writes(|node| tally.has(node)),
         };
         if is_met {
             return self.written(cx, pending);
@@ -138,7 +138,7 @@ impl Coordinator {
         let has_answered = |node| tally.has(node) || pending.order.superseded_at.contains(&node);
         let have_enough_answered = match pending.sloppy {
             Some(quorum) => sloppy::is_met(cx, &pending, quorum, has_answered),
-            None => tally.shortfall(has_answered).is_none(),
+            None => tally.shortfall(has_answered).is_none() && pending.covers_earlier_writes(has_answered),
         };
         if have_enough_answered { self.write_above_highest(cx, pending) } else { self.put(pending) }
     }

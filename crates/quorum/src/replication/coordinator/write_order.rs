@@ -11,10 +11,15 @@
 //!    the highest timestamp. A timestamp that is later still belongs to a concurrent write, so that answer
 //!    acknowledges.
 //!
+//! A replica that is catching up after the loss of its disk may have forgotten the earlier write. Until the
+//! order is known, its answer counts only once all replicas have answered.
+//!
 //! Between the two rounds, a client can read the write and overwrite it, and then sees it again. A session
 //! rules that out, so its write asks for the timestamps first, and is sent only once.
 
 use quorate_clocks::hybrid::HybridStamp;
+use std::time::Duration;
+
 use quorate_core::NodeId;
 
 use super::pending::{Pending, Phase};
@@ -51,6 +56,24 @@ impl Pending {
     pub(super) fn may_write_again(&self) -> bool {
         matches!(self.phase, Phase::Write { .. }) && self.session.is_none() && !self.order.is_complete
     }
+
+    /// Notes the answer of a replica that is catching up, and returns it as that of any other replica.
+    pub(super) fn note_catching_up(&mut self, replica: NodeId, later: Option<HybridStamp>) -> Answer {
+        let is_ordering = matches!(self.phase, Phase::Timestamps) || self.may_write_again();
+        if is_ordering && self.sloppy.is_none() && !self.round.catching_up.contains(&replica) {
+            self.round.catching_up.push(replica);
+        }
+        later.map_or(Answer::Done, |stamp| Answer::Later { stamp, held: Duration::ZERO })
+    }
+
+    /// Whether replicas that meet the level also have each earlier write of an overlapping level, as far as
+    /// any replica still has that write.
+    pub(super) fn covers_earlier_writes(&self, is_among: impl Fn(NodeId) -> bool) -> bool {
+        let catching_up = &self.round.catching_up;
+        catching_up.is_empty()
+            || self.round.tally.shortfall(|node| is_among(node) && !catching_up.contains(&node)).is_none()
+            || self.owners.sets().flatten().all(|replica| is_among(replica.node))
+    }
 }
 
 impl Coordinator {
@@ -75,7 +98,9 @@ impl Coordinator {
             Answer::Later { stamp, .. } => pending.order.highest = pending.order.highest.max(stamp),
             _ => return self.drop_reply(cx, pending, reply, UNEXPECTED),
         }
-        if pending.acknowledge(reply) { self.write_above_highest(cx, pending) } else { self.put(pending) }
+        let is_complete =
+            pending.acknowledge(reply) && pending.covers_earlier_writes(|node| pending.round.tally.has(node));
+        if is_complete { self.write_above_highest(cx, pending) } else { self.put(pending) }
     }
 
     /// Sends the write with its final timestamp, once the replicas that have answered meet the level, or a

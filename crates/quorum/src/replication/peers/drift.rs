@@ -143,9 +143,11 @@ impl Peers {
                 Some(_) => behind += 1,
             }
         }
+        // A minority that has restarted in a partition may share a wrong source of time.
+        let has_half = agreeing > 0 && 2 * (agreeing + 1) > peers.len();
         if behind > agreeing {
             self.drift.ahead.map_or(ClockCheck::Pending, ClockCheck::Ahead)
-        } else if agreeing == 0 && !peers.is_empty() {
+        } else if !has_half && !peers.is_empty() {
             ClockCheck::Unknown
         } else {
             ClockCheck::Agrees

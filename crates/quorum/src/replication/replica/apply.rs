@@ -152,7 +152,21 @@ impl Replica {
             },
             // Acceptor state changes only through Paxos.
             Ask::Write { .. } if manner == Manner::Consensus => Err(Refusal::Manner(manner)),
-            Ask::Write { record: written } => self.merge(cx, key, record, written, Source::Coordinator),
+            Ask::Write { record: written } => {
+                let (answer, change) = self.merge(cx, key, record, written, Source::Coordinator)?;
+                // An initial member has lost nothing, although it has yet to catch up.
+                let has_lost_records = !cx.standing.is_caught_up && !cx.standing.is_bootstrapping;
+                let may_lack_timestamp =
+                    manner == Manner::LastWriter && has_lost_records && cx.is_current_replica(key);
+                let answer = match answer {
+                    Answer::Done if may_lack_timestamp => Answer::CatchingUp { later: None },
+                    Answer::Later { stamp, .. } if may_lack_timestamp => {
+                        Answer::CatchingUp { later: Some(stamp) }
+                    }
+                    answer => answer,
+                };
+                Ok((answer, change))
+            }
             Ask::Mint { value, .. } if cx.data_type_of(key.keyspace).is_some() => {
                 update(cx, key, record, bytes.map_or(0, Bytes::len), value.as_ref())
             }

@@ -38,7 +38,13 @@ pub(super) fn encode<'a>(answer: &'a Answer, writer: &mut Writer<'a>) {
         Answer::Later { stamp, held } => {
             writer.head.put_u8(8);
             writer.head.put_u64_le(stamp.as_u64());
-            writer.head.put_u64_le(u64::try_from(held.as_nanos()).unwrap_or(u64::MAX));
+            let nanos = u64::try_from(held.as_nanos()).unwrap_or(u64::MAX);
+            writer.head.put_u64_le(if nanos == CATCHING_UP { 0 } else { nanos });
+        }
+        Answer::CatchingUp { later } => {
+            writer.head.put_u8(8);
+            writer.head.put_u64_le(later.map_or(0, HybridStamp::as_u64));
+            writer.head.put_u64_le(CATCHING_UP);
         }
         Answer::Refused(refusal) => {
             writer.head.put_u8(7);
@@ -62,9 +68,12 @@ pub(super) fn decode(reader: &mut Reader) -> Result<Answer, WireError> {
         }
         6 => Answer::Outbid(Ordinal::decode(reader)?),
         7 => Answer::Refused(decode_refusal(reader.u8()?, reader.u8()?)?),
-        8 => Answer::Later {
-            stamp: HybridStamp::from_u64(reader.u64()?),
-            held: Duration::from_nanos(reader.u64()?),
+        8 => match (reader.u64()?, reader.u64()?) {
+            (0, CATCHING_UP) => Answer::CatchingUp { later: None },
+            (stamp, CATCHING_UP) => Answer::CatchingUp { later: Some(HybridStamp::from_u64(stamp)) },
+            (stamp, nanos) => {
+                Answer::Later { stamp: HybridStamp::from_u64(stamp), held: Duration::from_nanos(nanos) }
+            }
         },
         _ => return Err(WireError::Field("answer")),
     })
@@ -117,3 +126,7 @@ pub(crate) fn decode_refusal(reason: u8, manner: u8) -> Result<Refusal, WireErro
         _ => return Err(WireError::Field("refusal")),
     })
 }
+
+/// The age in nanoseconds that marks [`Answer::CatchingUp`]. A coordinator of the previous release accepts no
+/// new kind of answer, and takes a later value of this age for an acknowledgement.
+const CATCHING_UP: u64 = 1;
