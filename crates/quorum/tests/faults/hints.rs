@@ -33,8 +33,11 @@ fn a_sloppy_write_skips_a_dead_fallback_node() {
 async fn expired_hints_are_logged() {
     let log = Warnings::capture();
     let (network, wall) = (Network::new(), Arc::new(ManualSource::new(Time::from_millis(1 << 40))));
-    let start =
-        |node: u64| network.builder(&disk(node.into()), config(node, &view(2))).wall(wall.clone()).start();
+    let start = |node: u64| {
+        let mut config = config(node, &view(2));
+        config.start = quorate_quorum::config::Start::Found;
+        network.builder(&disk(node.into()), config).wall(wall.clone()).start()
+    };
     let (store, peer) = tokio::try_join!(start(1), start(2)).unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
     peer.shutdown().await;
