@@ -4,5 +4,6 @@ mod handles;
 mod ids;
 mod pictures;
 mod raft_simulation;
+mod replication;
 mod seeded;
 mod type_pairs;

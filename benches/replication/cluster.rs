@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use quorate_core::{ClusterId, NodeId, StoreId};
 use quorate_net::Endpoint;
-use quorate_replication::quorum::Store;
-use quorate_replication::quorum::config::{AskFirst, Config, Start};
-use quorate_replication::quorum::keyspace::Keyspace;
-use quorate_replication::quorum::view::{Member, View};
-use quorate_replication::storage::{KeyspaceId, MemoryStorage};
+use quorate_quorum::Store;
+use quorate_quorum::config::{AskFirst, Config, Start};
+use quorate_quorum::keyspace::Keyspace;
+use quorate_quorum::view::{Member, View};
+use quorate_storage::{KeyspaceId, MemoryStorage};
 use quorate_transport::{MemoryNetwork, Transport};
 
 pub(crate) const CAUSAL: KeyspaceId = KeyspaceId::new(1);

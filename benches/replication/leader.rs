@@ -10,8 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_benches::{measure_throughput, selected};
 use quorate_core::{ClusterId, NodeId, Rng, StoreId};
-use quorate_replication::single_leader::{Acknowledge, Config, Freshness, Replica};
-use quorate_replication::storage::MemoryStorage;
+use quorate_single_leader::{Acknowledge, Config, Freshness, Replica};
+use quorate_storage::MemoryStorage;
 use quorate_transport::MemoryNetwork;
 use tokio::runtime::Runtime;
 

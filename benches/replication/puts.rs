@@ -4,8 +4,8 @@
 use bytes::Bytes;
 use quorate_benches::{measure_throughput, selected, setting};
 use quorate_core::Rng;
-use quorate_replication::quorum::Store;
-use quorate_replication::quorum::config::AskFirst;
+use quorate_quorum::Store;
+use quorate_quorum::config::AskFirst;
 use tokio::runtime::Runtime;
 
 use crate::cluster::{self, LATEST};

@@ -9,7 +9,7 @@ use cpu_time::ThreadTime;
 use negentropy::{Id, Negentropy, NegentropyStorageVector};
 use quorate_benches::{alternate, median, versus};
 use quorate_core::Rng;
-use quorate_replication::storage::reconcile::{Initiator, Responder, Secret, Step, Steps, Summary};
+use quorate_storage::reconcile::{Initiator, Responder, Secret, Step, Steps, Summary};
 
 const KEYS: u64 = 1_000_000;
 const TURNS: usize = 5;

@@ -5,7 +5,7 @@
 mod world;
 
 use quorate_benches::{measure, versus};
-use quorate_replication::quorum::config::{AskFirst, Hedge};
+use quorate_quorum::config::{AskFirst, Hedge};
 use world::{latencies, p99, second_fastest};
 
 const OPERATIONS: usize = 50_000;

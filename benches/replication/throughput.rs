@@ -10,9 +10,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_benches::{measure_throughput, selected, setting};
 use quorate_core::Rng;
-use quorate_replication::quorum::Store;
-use quorate_replication::quorum::config::{AskFirst, Hedge};
-use quorate_replication::quorum::error::{KeyspaceError, StoreError};
+use quorate_quorum::Store;
+use quorate_quorum::config::{AskFirst, Hedge};
+use quorate_quorum::error::{KeyspaceError, StoreError};
 use tokio::runtime::Runtime;
 
 use crate::cluster::{self, CAUSAL, CONSENSUS, LATEST, REGISTERS};

@@ -94,7 +94,7 @@ pub struct NodeOptions {
 pub enum StoreKind {
     /// Raft consensus (quorate-raft).
     Raft,
-    /// Leaderless quorum replication (quorate-replication).
+    /// Leaderless quorum replication (quorate-quorum).
     Quorum,
 }
 

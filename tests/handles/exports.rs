@@ -19,11 +19,11 @@ check_exports! {
     kv: quorate_kv,
     membership: quorate_membership,
     messaging: quorate_messaging,
-    multi_leader: quorate_replication::multi_leader,
+    multi_leader: quorate_multi_leader,
     net: quorate_net,
     partition: quorate_partition,
     quorum: quorate_quorum,
     raft: quorate_raft,
     sharded: quorate_sharded,
-    single_leader: quorate_replication::single_leader,
+    single_leader: quorate_single_leader,
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use quorate_core::{Checkable, ClusterId, HasOutcome, NodeId, Outcome};
 use quorate_driver::Handle;
-use quorate_replication::multi_leader::{self, Conflicts, Scope, Seen, Site};
-use quorate_replication::single_leader::{self, Acknowledge, Promotion, Replica};
-use quorate_replication::storage::MemoryStorage;
+use quorate_multi_leader::{self as multi_leader, Conflicts, Scope, Seen, Site};
+use quorate_single_leader::{self as single_leader, Acknowledge, Promotion, Replica};
+use quorate_storage::MemoryStorage;
 use quorate_transport::MemoryNetwork;
 use serde_json::json;
 use tokio::time::{sleep, timeout};

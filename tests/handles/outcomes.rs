@@ -4,8 +4,8 @@ use quorate_core::{HasOutcome, Outcome};
 use quorate_membership::SeedError;
 use quorate_partition::Redirect;
 use quorate_quorum::protocol::Failure;
-use quorate_replication::storage::reconcile::ReconcileError;
 use quorate_resilience::error::NotSent;
+use quorate_storage::reconcile::ReconcileError;
 use quorate_transport::CallError;
 use quorate_transport::error::Reason;
 

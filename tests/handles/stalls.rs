@@ -6,14 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use quorate_driver::Handle;
+use quorate_multi_leader::{self as multi_leader, Site};
 use quorate_quorum::Store;
 use quorate_quorum::config::Start;
 use quorate_quorum::view::{Member, View};
-use quorate_replication::multi_leader::{self, Site};
-use quorate_replication::single_leader::{self, Replica};
-use quorate_replication::storage::{
-    Key, KeyspaceId, MemoryStorage, Recovered, Scanned, Storage, StorageError, Write,
-};
+use quorate_single_leader::{self as single_leader, Replica};
+use quorate_storage::{Key, KeyspaceId, MemoryStorage, Recovered, Scanned, Storage, StorageError, Write};
 use quorate_transport::{MemoryNetwork, Transport};
 use tokio::time::{Instant, advance};
 

@@ -40,7 +40,7 @@
 //! [`docs/benchmarks.md`]: #repository
 //! [`quorate`]: #repository
 //! [`quorate-admin`]: #repository
-//! [`quorate-replication`]: #repository
+//! [`quorate-quorum`]: #repository
 //! [`quorate-sharded`]: #repository
 //! [`quorate::Cluster`]: #repository
 //!

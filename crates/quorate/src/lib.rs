@@ -25,8 +25,8 @@
 #![cfg_attr(not(feature = "partition"), doc = "[`partition`]: #features")]
 #![cfg_attr(not(feature = "postgres"), doc = "[`postgres`]: #features")]
 #![cfg_attr(not(feature = "raft"), doc = "[`raft`]: #features")]
-#![cfg_attr(not(feature = "replication"), doc = "[`replication`]: #features")]
-#![cfg_attr(not(all(feature = "replication", feature = "wal")), doc = "[`HintsOnDisk`]: #features")]
+#![cfg_attr(not(feature = "quorum"), doc = "[`replication`]: #features")]
+#![cfg_attr(not(all(feature = "quorum", feature = "wal")), doc = "[`HintsOnDisk`]: #features")]
 #![cfg_attr(not(feature = "resilience"), doc = "[`resilience`]: #features")]
 #![cfg_attr(not(feature = "ring"), doc = "[`ring`]: #features")]
 #![cfg_attr(not(feature = "sharded"), doc = "[`sharded`]: #features")]
@@ -87,6 +87,11 @@ pub mod cluster;
 #[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]
 #[doc(no_inline)]
 pub use cluster::Cluster;
+
+#[cfg(feature = "quorum")]
+#[cfg_attr(docsrs, doc(cfg(feature = "quorum")))]
+#[doc(alias("hinted handoff", "read repair", "anti-entropy"))]
+pub mod replication;
 
 #[cfg(feature = "metrics")]
 #[cfg_attr(docsrs, doc(cfg(feature = "metrics")))]
@@ -161,10 +166,6 @@ pub use quorate_postgres as postgres;
 #[cfg_attr(docsrs, doc(cfg(feature = "raft")))]
 #[doc(alias("consensus", "leader election"))]
 pub use quorate_raft as raft;
-#[cfg(feature = "replication")]
-#[cfg_attr(docsrs, doc(cfg(feature = "replication")))]
-#[doc(alias("hinted handoff", "read repair", "anti-entropy"))]
-pub use quorate_replication as replication;
 #[cfg(feature = "resilience")]
 #[cfg_attr(docsrs, doc(cfg(feature = "resilience")))]
 #[doc(alias("circuit breaker", "rate limit", "load shedding"))]

@@ -64,7 +64,7 @@
 //! [`examples/counter_service.rs`]: #repository
 //! [`quorate-core`]: #repository
 //! [`quorate-kv`]: #repository
-//! [`quorate-replication`]: #repository
+//! [`quorate-quorum`]: #repository
 //! [`quorate-wal`]: #repository
 //! [`quorate::Cluster`]: #repository
 //!

@@ -46,7 +46,7 @@ impl fmt::Display for NodeIdentity {
 /// |---|---|
 /// | `0x0001` to `0x000f` | `quorate-raft` |
 /// | `0x0010` | `quorate-failure-detector` |
-/// | `0x0020` to `0x002f` | `quorate-replication` |
+/// | `0x0020` to `0x002f` | `quorate-quorum`, `quorate-single-leader` and `quorate-multi-leader` |
 /// | `0x0030` to `0x003f` | `quorate-membership` |
 /// | `0x0040` to `0x004f` | `quorate-discovery` |
 /// | `0x0050` | `quorate-sharded` |

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use quorate_clocks::source::ManualSource;
 use quorate_core::Time;
-use quorate_replication::quorum::view::Member;
-use quorate_replication::quorum::{Config, Keyspace, Store, View};
-use quorate_replication::storage::{KeyspaceId, Redb};
+use quorate_quorum::view::Member;
+use quorate_quorum::{Config, Keyspace, Store, View};
+use quorate_storage::{KeyspaceId, Redb};
 use quorate_transport::MemoryNetwork;
 use serde::{Deserialize, Serialize};
 

@@ -12,9 +12,9 @@ use quorate::sharded::{self, Shard};
 use quorate_core::{NodeId, Schema};
 use quorate_discovery::{Discovery, Instance};
 use quorate_kv::handle::Stop;
+use quorate_quorum::{Keyspace, Store};
 use quorate_raft::{Log, Node};
-use quorate_replication::quorum::{Keyspace, Store};
-use quorate_replication::storage::KeyspaceId;
+use quorate_storage::KeyspaceId;
 use quorate_transport::{MemoryNetwork, Transport};
 use serde::{Deserialize, Serialize};
 

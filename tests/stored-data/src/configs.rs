@@ -10,11 +10,13 @@ use std::fs;
 use std::path::Path;
 
 use quorate_core::Checkable;
-use quorate_replication::{multi_leader, quorum, single_leader};
+use quorate_multi_leader as multi_leader;
+use quorate_quorum as quorum;
 use quorate_resilience::{
     Priority, adaptive_concurrency, bulkhead, circuit_breaker, client_throttle, distributed, health, hedge,
     load_shed, rate_limit, retry, timeout,
 };
+use quorate_single_leader as single_leader;
 use quorate_test_support::configs::{check_loaded, reload};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! The leaderless store's sets, maps, counters and values with a time to live, in keyspaces with names.
 
-use quorate_replication::quorum::{Keyspace, Store};
-use quorate_replication::storage::KeyspaceId;
+use quorate_quorum::{Keyspace, Store};
+use quorate_storage::KeyspaceId;
 
 use crate::{Result, pairs};
 

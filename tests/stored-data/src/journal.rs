@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use quorate_clocks::source::ManualSource;
 use quorate_core::Time;
-use quorate_replication::quorum::{Config, Seed, Store};
-use quorate_replication::storage::{Redb, RedbOptions};
+use quorate_quorum::{Config, Seed, Store};
+use quorate_storage::{Redb, RedbOptions};
 use redb::{Database, ReadableDatabase, ReadableTableMetadata, TableDefinition, TableError};
 
 use crate::{CLUSTER_NAME, Result, data_types, named_network};

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_replication::multi_leader::{self, Site};
-use quorate_replication::single_leader::{self, Replica};
-use quorate_replication::storage::{Key, KeyspaceId, Redb, Storage};
+use quorate_multi_leader::{self as multi_leader, Site};
+use quorate_single_leader::{self as single_leader, Replica};
+use quorate_storage::{Key, KeyspaceId, Redb, Storage};
 use quorate_transport::MemoryNetwork;
 use tokio::time::sleep;
 

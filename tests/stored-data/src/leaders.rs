@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_replication::multi_leader::{self, Conflicts, Site};
-use quorate_replication::single_leader::{self, Freshness, Promotion, Replica};
-use quorate_replication::storage::Redb;
+use quorate_multi_leader::{self as multi_leader, Conflicts, Site};
+use quorate_single_leader::{self as single_leader, Freshness, Promotion, Replica};
+use quorate_storage::Redb;
 use quorate_transport::MemoryNetwork;
 
 use crate::{Result, pairs};

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use quorate_clocks::source::ManualSource;
 use quorate_core::{NodeId, Time};
-use quorate_replication::quorum::config::{AskFirst, Hedge, Repair, Start};
-use quorate_replication::quorum::hints::HintsOnDisk;
-use quorate_replication::quorum::view::Member;
-use quorate_replication::quorum::{Config, Keyspace, Store, View};
-use quorate_replication::storage::{KeyspaceId, Redb};
+use quorate_quorum::config::{AskFirst, Hedge, Repair, Start};
+use quorate_quorum::hints::HintsOnDisk;
+use quorate_quorum::view::Member;
+use quorate_quorum::{Config, Keyspace, Store, View};
+use quorate_storage::{KeyspaceId, Redb};
 use quorate_transport::MemoryNetwork;
 
 use crate::{Result, pairs};
@@ -48,8 +48,8 @@ async fn start(data: &Path, network: &MemoryNetwork, id: u64, start: Start) -> R
 
 /// Whether the store's own replica has all the writes that hints cover.
 async fn is_complete(store: &Store) -> Result<bool> {
-    let causal = store.causal(CAUSAL)?.at(quorate_replication::quorum::Level::ONE);
-    let last_writer = store.last_writer(LAST_WRITER)?.at(quorate_replication::quorum::Level::ONE);
+    let causal = store.causal(CAUSAL)?.at(quorate_quorum::Level::ONE);
+    let last_writer = store.last_writer(LAST_WRITER)?.at(quorate_quorum::Level::ONE);
     let mut complete = causal.get("siblings").await?.values == ["a", "b"];
     complete &= last_writer.get("deleted").await?.is_none();
     for (key, value) in pairs() {

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use quorate_clocks::source::ManualSource;
 use quorate_core::Time;
-use quorate_replication::quorum::{Config, Keyspace, Seed, Store};
-use quorate_replication::storage::{Key, KeyspaceId, Redb};
+use quorate_quorum::{Config, Keyspace, Seed, Store};
+use quorate_storage::{Key, KeyspaceId, Redb};
 use quorate_transport::MemoryNetwork;
 
 use crate::{CLUSTER_NAME, Result, named_network};

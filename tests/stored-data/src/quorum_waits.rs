@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use quorate_clocks::source::ManualSource;
 use quorate_core::{NodeId, Time};
-use quorate_replication::quorum::config::Start;
-use quorate_replication::quorum::error::{Error, Refusal, StoreError};
-use quorate_replication::quorum::view::Member;
-use quorate_replication::quorum::{Config, Store, View};
-use quorate_replication::storage::Redb;
+use quorate_quorum::config::Start;
+use quorate_quorum::error::{Error, Refusal, StoreError};
+use quorate_quorum::view::Member;
+use quorate_quorum::{Config, Store, View};
+use quorate_storage::Redb;
 use quorate_transport::MemoryNetwork;
 
 use crate::{Result, data_types};

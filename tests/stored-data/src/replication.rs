@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use quorate_replication::storage::backup::BackupInfo;
-use quorate_replication::storage::{KeyspaceId, Redb, Storage, Tenant};
+use quorate_storage::backup::BackupInfo;
+use quorate_storage::{KeyspaceId, Redb, Storage, Tenant};
 
 use crate::Result;
 
@@ -13,7 +13,7 @@ pub(crate) fn restore(node: &Path) -> Result {
     let format = if crate::is_from("82db914", node) { 1 } else { 2 };
     assert!(std::fs::read(&backup)?.starts_with(format!("quorate replication backup {format}\n").as_bytes()));
     std::fs::remove_file(&file)?;
-    Ok(quorate_replication::storage::backup::restore(backup, &mut Redb::open(file)?)?)
+    Ok(quorate_storage::backup::restore(backup, &mut Redb::open(file)?)?)
 }
 
 #[tokio::test]

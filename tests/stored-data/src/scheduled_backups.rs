@@ -12,9 +12,9 @@ use quorate_core::Schema;
 use quorate_discovery::Discovery;
 use quorate_kv::handle::Stop;
 use quorate_kv::lock::job::JobEvent;
+use quorate_quorum::Store;
 use quorate_raft::client::Queryable;
 use quorate_raft::{ApplyContext, Node, SerdeStateMachine};
-use quorate_replication::quorum::Store;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{self, Counters};

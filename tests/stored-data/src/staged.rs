@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_replication::single_leader::{Config, Freshness, Replica};
-use quorate_replication::storage::{Key, KeyspaceId, Redb, Storage};
+use quorate_single_leader::{Config, Freshness, Replica};
+use quorate_storage::{Key, KeyspaceId, Redb, Storage};
 use quorate_transport::MemoryNetwork;
 
 const STAGED: KeyspaceId = KeyspaceId::new(3);

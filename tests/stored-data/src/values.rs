@@ -8,10 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_clocks::source::ManualSource;
 use quorate_core::Time;
-use quorate_replication::quorum::config::Start;
-use quorate_replication::quorum::view::Member;
-use quorate_replication::quorum::{Config, Keyspace, Store, View};
-use quorate_replication::storage::{KeyspaceId, Redb};
+use quorate_quorum::config::Start;
+use quorate_quorum::view::Member;
+use quorate_quorum::{Config, Keyspace, Store, View};
+use quorate_storage::{KeyspaceId, Redb};
 use quorate_transport::MemoryNetwork;
 use quorate_transport::codec::{Codec, SelfDescribing};
 use serde::{Deserialize, Serialize};
@@ -77,7 +77,7 @@ async fn a_released_value_decodes_as_a_type_with_another_field() -> Result {
 
 #[tokio::test]
 async fn a_released_session_reads_its_typed_value() -> Result {
-    use quorate_replication::quorum::session::{Session, Token};
+    use quorate_quorum::session::{Session, Token};
 
     crate::since("f24fc02", async |data| {
         let bytes = fs::read(data.join("session.token"))?;

@@ -121,10 +121,10 @@ impl Client {
     /// # Errors
     ///
     /// [`Error::Config`] for a seed that the transport cannot dial.
-    #[cfg(feature = "replication")]
-    #[cfg_attr(docsrs, doc(cfg(feature = "replication")))]
-    pub fn quorum(&self) -> Result<quorate_replication::quorum::client::Client, Error> {
-        Ok(quorate_replication::quorum::client::Client::connect(Arc::clone(&self.transport), &self.seed)?)
+    #[cfg(feature = "quorum")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "quorum")))]
+    pub fn quorum(&self) -> Result<quorate_quorum::client::Client, Error> {
+        Ok(quorate_quorum::client::Client::connect(Arc::clone(&self.transport), &self.seed)?)
     }
 
     /// The cluster's sharded service.

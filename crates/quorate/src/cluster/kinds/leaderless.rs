@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::NodeId;
-use quorate_replication::quorum::view::{Member, Zone};
-use quorate_replication::quorum::{Config, Keyspace, KeyspaceId, Seed, Store, admin};
+use quorate_quorum::view::{Member, Zone};
+use quorate_quorum::{Config, Keyspace, KeyspaceId, Seed, Store, admin};
 use quorate_transport::{Registration, Transport};
 
 use self::file::StoreFile;
@@ -40,7 +40,7 @@ impl Cluster {
     /// add it to a running cluster.
     ///
     /// Its file is `NAME.quorum.redb`, and has a
-    /// [journal](quorate_replication::storage::RedbOptions::journal).
+    /// [journal](quorate_storage::RedbOptions::journal).
     ///
     /// A damaged file is renamed to `NAME.quorum.damaged`, and the node copies the data from its peers. While
     /// that file exists, the node forms no new store, and further damage is an error. So is damage to the

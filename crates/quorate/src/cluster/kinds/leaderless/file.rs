@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate_replication::storage::backup::{BackupInfo, restore};
-use quorate_replication::storage::{Recovered, Redb, RedbOptions, Storage, StorageError};
+use quorate_storage::backup::{BackupInfo, restore};
+use quorate_storage::{Recovered, Redb, RedbOptions, Storage, StorageError};
 
 use crate::cluster::error::BoxError;
 use crate::cluster::restore::StagedBackup;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_core::NodeId;
 use quorate_driver::seed::{Answer, meet};
-use quorate_replication::quorum::Seed;
+use quorate_quorum::Seed;
 use quorate_transport::{Lane, ProtocolId, Registration, Rpc, Transport};
 use tokio::time::timeout;
 

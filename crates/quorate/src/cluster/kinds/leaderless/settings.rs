@@ -1,7 +1,7 @@
 //! The settings of a leaderless store that a program can change.
 
-use quorate_replication::quorum::{Config, KeyspaceConflict, KeyspaceId};
-use quorate_replication::storage::Recovered;
+use quorate_quorum::{Config, KeyspaceConflict, KeyspaceId};
+use quorate_storage::Recovered;
 
 /// The settings of a leaderless store, for [`Cluster::quorum_with`](crate::Cluster::quorum_with). Give all
 /// nodes the same.

@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId, Outcome, StoreId};
-use quorate_replication::multi_leader::{self, Conflicts, Site};
-use quorate_replication::quorum;
-use quorate_replication::quorum::Store;
-use quorate_replication::quorum::error::{StartError, StopReason};
-use quorate_replication::quorum::keyspace::Keyspace;
-use quorate_replication::quorum::view::{Member, View};
-use quorate_replication::single_leader::{
+use quorate_multi_leader::{self as multi_leader, Conflicts, Site};
+use quorate_quorum as quorum;
+use quorate_quorum::Store;
+use quorate_quorum::error::{StartError, StopReason};
+use quorate_quorum::keyspace::Keyspace;
+use quorate_quorum::view::{Member, View};
+use quorate_single_leader::{
     Acknowledge, Change, Config, Error, Event, Freshness, Promotion, Replica, SINGLE_LEADER_PROTOCOL,
 };
-use quorate_replication::storage::{KeyspaceId, SimulatedStorage, StorageError, Tenant};
+use quorate_storage::{KeyspaceId, SimulatedStorage, StorageError, Tenant};
 use quorate_test_support::warnings::Warnings;
 use quorate_transport::MemoryNetwork;
 use quorate_transport::memory::{MemoryConfig, MemoryTransport};

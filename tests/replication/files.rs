@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::{ClusterId, NodeId};
-use quorate_replication::multi_leader::{self, Site};
-use quorate_replication::quorum::Store;
-use quorate_replication::quorum::config::{Config, Start};
-use quorate_replication::quorum::error::StopReason;
-use quorate_replication::quorum::view::{Member, View};
-use quorate_replication::storage::{Key, KeyspaceId, Redb, RedbOptions, Storage, Write};
+use quorate_multi_leader::{self as multi_leader, Site};
+use quorate_quorum::Store;
+use quorate_quorum::config::{Config, Start};
+use quorate_quorum::error::StopReason;
+use quorate_quorum::view::{Member, View};
+use quorate_storage::{Key, KeyspaceId, Redb, RedbOptions, Storage, Write};
 use quorate_test_support::warnings::Warnings;
 use quorate_transport::MemoryNetwork;
 use quorate_transport::memory::MemoryTransport;

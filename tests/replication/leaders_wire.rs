@@ -5,13 +5,12 @@ use proptest::prelude::*;
 use quorate_clocks::hybrid::HybridStamp;
 use quorate_clocks::{Dot, VersionVector};
 use quorate_core::{BootId, Core, NodeId, StoreId, Time};
-use quorate_replication::quorum::wire::WireError;
-use quorate_replication::single_leader::protocol::{
-    Base, Body, Input, Message, Node, Output, Recovered, Run, Wanted,
-};
-use quorate_replication::single_leader::{Config, Epoch, Event, Mark};
-use quorate_replication::storage::Key;
-use quorate_replication::{multi_leader as multi, single_leader as single};
+use quorate_multi_leader as multi;
+use quorate_quorum::wire::WireError;
+use quorate_single_leader as single;
+use quorate_single_leader::protocol::{Base, Body, Input, Message, Node, Output, Recovered, Run, Wanted};
+use quorate_single_leader::{Config, Epoch, Event, Mark};
+use quorate_storage::Key;
 use xxhash_rust::xxh3::xxh3_64;
 
 fn epoch(number: u64) -> Epoch {
@@ -243,8 +242,8 @@ proptest! {
         let mut call = None;
         while let Some(output) = node.poll() {
             match output {
-                Output::Work(quorate_replication::storage::io::Work::Persist { id, .. }) => {
-                    node.handle(Time::ZERO, Input::Finished(quorate_replication::storage::io::Finished::Persisted(id)));
+                Output::Work(quorate_storage::io::Work::Persist { id, .. }) => {
+                    node.handle(Time::ZERO, Input::Finished(quorate_storage::io::Finished::Persisted(id)));
                 }
                 Output::Send { message: Message { body: Body::Pull { call: asked, .. }, .. }, .. } => call = Some(asked),
                 _ => {}
