@@ -408,5 +408,3 @@ quorate_core::impl_has_outcome!(AddressError, CallError, RegisterError, SendErro
 quorate_core::impl_has_outcome!(RpcError);
 #[cfg(feature = "channel")]
 quorate_core::impl_has_outcome!(crate::channel::StartError);
-#[cfg(feature = "codec")]
-quorate_core::impl_has_outcome!(crate::codec::CodecError);

@@ -57,9 +57,6 @@ mod body;
 #[cfg(feature = "channel")]
 #[cfg_attr(docsrs, doc(cfg(feature = "channel")))]
 pub mod channel;
-#[cfg(feature = "codec")]
-#[cfg_attr(docsrs, doc(cfg(feature = "codec")))]
-pub mod codec;
 #[cfg(feature = "conformance")]
 #[cfg_attr(docsrs, doc(cfg(feature = "conformance")))]
 pub mod conformance;
@@ -84,7 +81,6 @@ mod registry;
 #[cfg(feature = "self-describing")]
 #[cfg_attr(docsrs, doc(cfg(feature = "self-describing")))]
 mod rpc;
-mod scratch;
 #[cfg(feature = "tracing")]
 #[cfg_attr(docsrs, doc(cfg(feature = "tracing")))]
 mod traced;
@@ -128,11 +124,12 @@ pub use handler::{Handler, Incoming};
 #[doc(inline)]
 pub use memory::MemoryNetwork;
 pub use message::{Lane, Message, NodeIdentity, ProtocolId};
+#[cfg(feature = "codec")]
+#[cfg_attr(docsrs, doc(cfg(feature = "codec")))]
+pub use quorate_codec as codec;
 pub use quorate_core::{ClusterId, NodeId, Outcome};
 pub use registry::Registration;
 #[cfg(feature = "self-describing")]
 #[cfg_attr(docsrs, doc(cfg(feature = "self-describing")))]
 pub use rpc::Rpc;
-#[doc(hidden)]
-pub use scratch::Scratch;
 pub use transport::Transport;

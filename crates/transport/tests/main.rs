@@ -22,5 +22,3 @@ mod observed;
 mod report;
 #[cfg(all(feature = "memory", feature = "self-describing"))]
 mod rpc;
-#[cfg(feature = "self-describing")]
-mod self_describing;

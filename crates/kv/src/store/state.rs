@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_transport::Scratch;
+use quorate_core::internal::Scratch;
 
 use super::history::HistoryRecord;
 use super::row_key::RowKey;

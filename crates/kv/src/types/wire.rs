@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::internal::Scratch;
 use quorate_core::internal::write_varint;
 use quorate_core::wire::{self, Buffer, Error};
 pub(crate) use quorate_core::{wire_enum, wire_struct};
-use quorate_transport::Scratch;
 
 use crate::Keys;
 

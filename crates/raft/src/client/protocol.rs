@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::NodeId;
-use quorate_transport::{Access, Body, ProtocolId, Scratch};
+use quorate_core::internal::Scratch;
+use quorate_transport::{Access, Body, ProtocolId};
 
 use super::Consistency;
 use crate::client::feed::streams::Filter;

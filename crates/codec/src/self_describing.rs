@@ -28,6 +28,7 @@ use std::panic::catch_unwind;
 
 use bytes::Bytes;
 use quorate_core::Schema;
+use quorate_core::internal::Scratch;
 use quorate_core::schema::{Author, Dropped, Misfit, Shape, is_permutation};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -35,8 +36,8 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use self::decoder::Decoded;
 use self::encoder::Noted;
 use self::field_counts::{Emptiness, FieldCounts};
-use super::{Bincode, Codec, CodecError};
-use crate::Scratch;
+use crate::bincode::Bincode;
+use crate::codec::{Codec, CodecError};
 
 /// Bincode would read this as a length above 2^63, a variant index above 2^30, or an invalid `bool` or
 /// `Option`. The fifth byte is the version.
@@ -77,7 +78,7 @@ fn collection_name<T>() -> &'static str {
 /// canonical: compare values with [`equal`](Self::equal) or [`digest`](Self::digest).
 ///
 /// ```
-/// use quorate_transport::codec::{Codec, SelfDescribing};
+/// use quorate_codec::{Codec, SelfDescribing};
 /// use serde::{Deserialize, Serialize};
 ///
 /// #[derive(Serialize)]
@@ -88,7 +89,7 @@ fn collection_name<T>() -> &'static str {
 /// let codec = SelfDescribing::new();
 /// let new: New = codec.decode(&codec.encode(&Old { balance: 70 })?)?;
 /// assert_eq!((new.limit, new.balance), (0, 70));
-/// # Ok::<(), quorate_transport::codec::CodecError>(())
+/// # Ok::<(), quorate_codec::CodecError>(())
 /// ```
 #[derive(Clone, Copy, Debug)]
 #[doc(alias = "schema evolution")]

@@ -1,11 +1,11 @@
 //! The frozen byte layout: a value is a stream of tokens, each of which starts with a tag byte.
 
+use quorate_core::internal::Scratch;
 use serde::de::Unexpected;
 use smallvec::SmallVec;
 
 use super::PREFIX;
 use super::error::{Error, Result};
-use crate::Scratch;
 
 // Each of these starts a range of tags. The offset in the range is a number, a length or an index.
 const SMALL: u8 = 0x00;

@@ -6,9 +6,9 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 
+use quorate_codec::Schema;
 use quorate_core::Rng;
 use quorate_core::schema::Dropped;
-use quorate_transport::codec::Schema;
 
 use super::*;
 

@@ -1,32 +1,11 @@
-//! Serde codecs for message bodies and stored values.
-
-#[cfg(feature = "bincode")]
-mod bincode;
-#[cfg(any(feature = "bincode", feature = "postcard"))]
-mod guard;
-#[cfg(feature = "postcard")]
-mod postcard;
-#[cfg(feature = "self-describing")]
-mod self_describing;
-#[cfg(feature = "bincode")]
-mod skipped;
+//! The trait that all codecs implement, and their error.
 
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-#[cfg(feature = "bincode")]
-pub use self::bincode::Bincode;
-#[cfg(feature = "postcard")]
-pub use self::postcard::Postcard;
-#[cfg(feature = "self-describing")]
-pub use self::self_describing::SelfDescribing;
-#[cfg(feature = "self-describing")]
-#[doc(no_inline)]
-pub use quorate_core::Schema;
-
-/// Serializes serde values to and from message bodies.
+/// Serializes serde values to and from bytes.
 ///
 /// A codec is canonical (one encoding per value), limits the encoded size and rejects trailing bytes. Declare
 /// byte strings as [`Bytes`] or with `serde_bytes`: a plain `Vec<u8>` is decoded byte by byte, which is much
@@ -101,3 +80,5 @@ impl CodecError {
         quorate_core::Outcome::NotDone
     }
 }
+
+quorate_core::impl_has_outcome!(CodecError);

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use quorate_codec::{Codec, SelfDescribing};
 use quorate_core::Schema;
 use quorate_core::schema::Dropped;
-use quorate_transport::codec::{Codec, SelfDescribing};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

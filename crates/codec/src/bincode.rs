@@ -6,9 +6,9 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::guard::{DEPTH_MAX, DecodeState, Guard};
-use super::skipped::skipped_field;
-use super::{Codec, CodecError};
+use crate::codec::{Codec, CodecError};
+use crate::guard::{DEPTH_MAX, DecodeState, Guard};
+use crate::skipped::skipped_field;
 
 /// The default [`Codec`]: bincode 2 with fixed-width little-endian integers.
 ///
@@ -18,10 +18,10 @@ use super::{Codec, CodecError};
 /// skipped field.
 ///
 /// ```
-/// use quorate_transport::codec::{Bincode, Codec};
+/// use quorate_codec::{Bincode, Codec};
 /// let bytes = Bincode::default().encode(&(7u32, "seven"))?;
 /// assert_eq!(Bincode::default().decode::<(u32, String)>(&bytes)?, (7, "seven".to_owned()));
-/// # Ok::<(), quorate_transport::codec::CodecError>(())
+/// # Ok::<(), quorate_codec::CodecError>(())
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct Bincode {

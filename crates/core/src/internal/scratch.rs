@@ -1,12 +1,13 @@
-//! Reusable buffers for encoding. It is not part of the API.
+//! Reusable buffers for encoding.
 
 use std::cell::RefCell;
 use std::mem;
 use std::ops::{Deref, DerefMut};
+use std::vec::Vec;
 
 use bytes::Bytes;
 
-thread_local! {
+std::thread_local! {
     static SPARE: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 

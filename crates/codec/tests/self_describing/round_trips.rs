@@ -1,7 +1,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use quorate_transport::codec::Bincode;
+use quorate_codec::Bincode;
 use serde_json::{Value, json};
 
 use super::*;

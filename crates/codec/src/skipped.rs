@@ -8,7 +8,7 @@ use std::fmt::Display;
 use serde::ser::{self, Serialize, Serializer};
 
 /// The name of the first field that serializing `value` skips.
-pub(super) fn skipped_field(value: &impl Serialize) -> Option<&'static str> {
+pub(crate) fn skipped_field(value: &impl Serialize) -> Option<&'static str> {
     value.serialize(Search).err()?.0
 }
 

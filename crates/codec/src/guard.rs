@@ -9,20 +9,20 @@ use serde::de::{
 };
 
 /// The state of one decoding.
-pub(super) struct DecodeState {
+pub(crate) struct DecodeState {
     /// Counts values that consumed input. An unchanged count means that no byte was read.
     read: Cell<u64>,
     depth: Cell<usize>,
-    pub(super) depth_max: usize,
+    pub(crate) depth_max: usize,
     /// The input length, an upper bound on the length of any collection.
     len: usize,
     /// Set before each value is read.
-    pub(super) mode: Cell<Mode>,
+    pub(crate) mode: Cell<Mode>,
 }
 
 /// How to interpret the next byte when checking for overlong varints.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Mode {
+pub(crate) enum Mode {
     /// A raw byte.
     Byte,
     /// The first byte of a varint.
@@ -33,7 +33,7 @@ pub(super) enum Mode {
 }
 
 impl DecodeState {
-    pub(super) fn new(len: usize) -> Self {
+    pub(crate) fn new(len: usize) -> Self {
         Self {
             read: Cell::new(0),
             depth: Cell::new(0),
@@ -67,14 +67,14 @@ impl Drop for Level<'_> {
 }
 
 /// Applies the limits to a serde deserializer, visitor or accessor.
-pub(super) struct Guard<'w, T> {
+pub(crate) struct Guard<'w, T> {
     inner: T,
     state: &'w DecodeState,
 }
 
 impl<'w, T> Guard<'w, T> {
     #[inline]
-    pub(super) fn new(inner: T, state: &'w DecodeState) -> Self {
+    pub(crate) fn new(inner: T, state: &'w DecodeState) -> Self {
         Self { inner, state }
     }
 }
@@ -337,4 +337,4 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Fixed<'_, A> {
 }
 
 /// Deep enough for real messages and far from a stack overflow.
-pub(super) const DEPTH_MAX: usize = 128;
+pub(crate) const DEPTH_MAX: usize = 128;

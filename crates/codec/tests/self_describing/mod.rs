@@ -17,7 +17,7 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
-use quorate_transport::codec::{Codec, CodecError, SelfDescribing};
+use quorate_codec::{Codec, CodecError, SelfDescribing};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::collections::HashMap;
 use std::net::IpAddr;
 
-use quorate_transport::codec::Schema;
+use quorate_codec::Schema;
 use serde_json::{Value, json};
 
 use super::*;
@@ -106,7 +106,7 @@ fn a_map_does_not_decode_as_a_struct_with_none_of_its_keys() {
 
 #[test]
 fn a_layout_follows_the_fields_and_options_of_a_type() {
-    use quorate_transport::codec::SelfDescribing as Codec;
+    use quorate_codec::SelfDescribing as Codec;
     type Deep<T> = Option<HashMap<IpAddr, Vec<(u8, String, Result<Tree, [Item<T>; 2]>)>>>;
     assert_eq!(Codec::layout::<Deep<u8>>(0), Codec::layout::<Deep<u64>>(0));
     assert_ne!(Codec::layout::<Deep<u8>>(0), Codec::layout::<Deep<Option<u8>>>(0));

@@ -5,20 +5,20 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::guard::{DecodeState, Guard, Mode};
-use super::{Codec, CodecError};
+use crate::codec::{Codec, CodecError};
+use crate::guard::{DecodeState, Guard, Mode};
 
 /// A compact [`Codec`]: postcard 1 with variable-length integers.
 ///
 /// Unlike postcard's own decoder, this one accepts only the shortest encoding of each integer.
 ///
 /// ```
-/// use quorate_transport::codec::{Codec, Postcard};
+/// use quorate_codec::{Codec, Postcard};
 /// let bytes = Postcard::default().encode(&(7u32, "seven"))?;
 /// assert_eq!(bytes, &b"\x07\x05seven"[..]);
 /// assert_eq!(Postcard::default().decode::<(u32, String)>(&bytes)?, (7, "seven".to_owned()));
 /// assert!(Postcard::default().decode::<u32>(b"\x87\x00").is_err());
-/// # Ok::<(), quorate_transport::codec::CodecError>(())
+/// # Ok::<(), quorate_codec::CodecError>(())
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct Postcard {

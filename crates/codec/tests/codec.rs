@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use quorate_codec::{Bincode, Codec, CodecError, Postcard};
 use quorate_core::Rng;
-use quorate_transport::codec::{Bincode, Codec, CodecError, Postcard};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -140,7 +140,7 @@ fn is_refused<T: for<'de> Deserialize<'de> + std::fmt::Debug>(codec: &impl Codec
 #[cfg(feature = "self-describing")]
 #[test]
 fn the_self_describing_codec_allocates_in_proportion() {
-    let codec = quorate_transport::codec::SelfDescribing::new();
+    let codec = quorate_codec::SelfDescribing::new();
     // A run of 65,535 numbers, and a string and a byte string of 4 GiB.
     for claim in [&b"\xEB\xF3\xFF\xFF"[..], b"\xE7\x63\xFF\xFF\xFF\xFF", b"\xE8\x63\xFF\xFF\xFF\xFF"] {
         let bytes = [b"\xFFQSD\x01\xFE\xFD\xFF", claim].concat();

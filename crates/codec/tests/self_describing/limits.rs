@@ -1,4 +1,4 @@
-use quorate_transport::codec::Bincode;
+use quorate_codec::Bincode;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
