@@ -51,6 +51,7 @@ mod local;
 mod manifest;
 pub mod manual;
 mod operator;
+mod peers;
 mod registry;
 mod restore;
 mod secrets;

@@ -131,6 +131,31 @@ async fn a_leaderless_store_abandons_the_join_of_a_node_whose_disk_stalls() {
     assert_healthy(nodes.node(0), 4).await;
 }
 
+#[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn a_node_rejoins_after_an_unfinished_or_finished_removal() {
+    let mut nodes = start(3, 1).await;
+    nodes.set_round_trip(Duration::from_millis(10));
+    let id = nodes.node(1).node_id();
+    for (total, is_finished) in [(1, false), (2, true)] {
+        nodes.stop_when_safe(1).await.unwrap();
+        sleep(seconds(7)).await;
+        let limit = if is_finished { seconds(60) } else { Duration::from_millis(300) };
+        match nodes.node(0).remove_node(id, limit).await {
+            Ok(()) if is_finished => assert_healthy(nodes.node(0), 3).await,
+            Err(Error::NotRemoved { service, .. }) if !is_finished => assert_eq!(service, "shards"),
+            result => panic!("{result:?}"),
+        }
+        nodes.restart(1).await.unwrap();
+        sleep(seconds(20)).await;
+        assert_healthy(nodes.node(0), 4).await;
+        nodes.restart(1).await.unwrap();
+        sleep(seconds(20)).await;
+        assert_healthy(nodes.node(0), 4).await;
+        increment_to(total, nodes.app(1)).await;
+    }
+}
+
 /// The numbers of replicas of the sharded service's range, and of the leaderless store.
 async fn replicas(app: &App) -> (usize, u8) {
     (app.shards.status().await.unwrap().ranges[0].partition.replicas().len(), app.store.view().replicas)

@@ -12,6 +12,7 @@ mod members;
 mod overview;
 mod range_node;
 mod registration;
+mod removal;
 mod replacement;
 mod replicas;
 mod reports;

@@ -93,6 +93,8 @@ pub(super) struct Node {
     pub(super) is_unit_variant: bool,
     /// Identifies the last field on the path within its struct. Aliases have their field's ID.
     pub(super) field_id: u32,
+    /// What a scalar holds, such as `integer`. Types of one kind read each other's values, within their range.
+    pub(super) scalar: Option<&'static str>,
 }
 
 impl Node {
@@ -106,6 +108,7 @@ impl Node {
             tag: None,
             is_unit_variant: false,
             field_id: 0,
+            scalar: None,
         }
     }
 
@@ -158,9 +161,9 @@ impl<'a> Child<'a> {
 }
 
 macro_rules! leaves {
-    ($kind:ident: $($method:ident)*) => {$(
+    ($kind:ident, $scalar:expr; $($method:ident)*) => {$(
         fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
-            self.end(Node::leaf(Kind::$kind))
+            self.end(Node { scalar: $scalar, ..Node::leaf(Kind::$kind) })
         }
     )*};
 }
@@ -168,11 +171,14 @@ macro_rules! leaves {
 impl<'de> Deserializer<'de> for Probe<'_> {
     type Error = Error;
 
-    leaves!(Hidden: deserialize_identifier);
-    leaves!(Scalar: deserialize_bool deserialize_char deserialize_str deserialize_string deserialize_bytes);
-    leaves!(Scalar: deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128 deserialize_f32);
-    leaves!(Scalar: deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128 deserialize_f64);
-    leaves!(Scalar: deserialize_byte_buf deserialize_unit deserialize_ignored_any);
+    leaves!(Hidden, None; deserialize_identifier);
+    leaves!(Scalar, None; deserialize_unit deserialize_ignored_any);
+    leaves!(Scalar, Some("bool"); deserialize_bool);
+    leaves!(Scalar, Some("text"); deserialize_char deserialize_str deserialize_string);
+    leaves!(Scalar, Some("bytes"); deserialize_bytes deserialize_byte_buf);
+    leaves!(Scalar, Some("integer"); deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128);
+    leaves!(Scalar, Some("integer"); deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128);
+    leaves!(Scalar, Some("float"); deserialize_f32 deserialize_f64);
 
     /// A tagged enum names its tag when that is missing, and its variants when the tag's value is unknown.
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {

@@ -47,6 +47,7 @@ pub(super) fn describe(probe: Probe) -> Vec<Shape> {
         if let Some(parent) = parent {
             let parent = &mut shapes[parent];
             parent.children.push(position.unwrap_or(ANY));
+            parent.scalars.push(node.scalar);
             if parent.kind == ShapeKind::Struct {
                 parent.field_ids.push(node.field_id);
             }

@@ -34,6 +34,8 @@ pub struct Shape {
     /// For each name of a struct, a number that identifies its field. A field and its aliases have the same
     /// number.
     pub field_ids: Vec<u32>,
+    /// For each child that is a scalar, what it holds, such as `integer`. A [`Vocabulary`] leaves this out.
+    pub scalars: Vec<Option<&'static str>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -79,6 +81,7 @@ impl Vocabulary {
             .flat_map(|removal| [removal, field_of(removal)])
             .map(String::from)
             .collect();
+        let shapes = shapes.into_iter().map(|shape| Shape { scalars: Vec::new(), ..shape }).collect();
         Self { version, is_exact: schema.is_exact, removed, shapes }
     }
 
@@ -134,5 +137,6 @@ fn shape(reader: &mut Reader<&[u8]>) -> Result<Shape, Error> {
         names: reader.list(name)?,
         children: reader.list(Reader::u32)?,
         field_ids: reader.list(Reader::u32)?,
+        scalars: Vec::new(),
     })
 }

@@ -16,6 +16,7 @@ use futures_util::future::BoxFuture;
 use quorate_core::{ClusterId, InvalidConfig};
 use quorate_kv::lock::job::{Job, Run, Runner, TaskResult};
 use quorate_kv::{Kv, Op, Txn};
+use quorate_transport::Transport;
 
 use self::attempts::Attempts;
 use self::folder::Folder;
@@ -155,6 +156,7 @@ impl Cluster {
             settings: backups,
             store: store.for_own_records(),
             registry: Arc::downgrade(&self.registry),
+            transport: self.transport().as_ref().map(Arc::downgrade),
             clock: self.config.wall_clock.clone(),
         });
         let mut job = Job::every(JOB, interval, move |run| Arc::clone(&task).run(run));
@@ -179,8 +181,10 @@ struct BackupTask {
     settings: Backups,
     cluster: ClusterId,
     store: Kv,
-    /// It is weak, so that a job that the application keeps does not keep the services.
+    /// These are weak, so that a job that the application keeps does not keep the services.
     registry: Weak<Registry>,
+    /// `None` if the node had stopped.
+    transport: Option<Weak<dyn Transport>>,
     clock: WallClock,
 }
 
@@ -210,7 +214,11 @@ impl BackupTask {
         // This frees a full directory once the operator has lowered `keep`. The deletion after the backup
         // reports any failure.
         let _ = folder.prune(self.settings.keep, self.clock.now(), None).await;
-        let services = manifest::services(&*self.registry.upgrade().ok_or(Error::Stopping)?)?;
+        let services = {
+            let registry = self.registry.upgrade().ok_or(Error::Stopping)?;
+            let transport = self.transport.as_ref().and_then(Weak::upgrade).ok_or(Error::Stopping)?;
+            manifest::services(&registry, &*transport).await?
+        };
         let started = self.clock.now();
         let names = Vec::from_iter(services.iter().map(|(name, _)| name.clone()));
         let mut draft = folder.begin(started, &names).await?;

@@ -1,6 +1,6 @@
 //! Backs services up into a folder, and lists them in that folder's manifest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
@@ -8,13 +8,16 @@ use std::time::SystemTime;
 
 use quorate_core::internal::fs::{create_directory_durably, rename_durably};
 use quorate_raft::client::operator::manifest::{Manifest, ManifestEntry};
+use quorate_raft::client::operator::{Description, Request};
+use quorate_transport::Transport;
 
-use super::Error;
 use super::error::BoxError;
+use super::kind::Kind;
 use super::node::blocking;
 use super::operator::UNSTARTED;
 use super::registry::{MaybeStarted, Registry};
 use super::service::History;
+use super::{Error, peers};
 
 /// A backup of all services.
 pub(super) struct FolderBackup<'a> {
@@ -66,12 +69,25 @@ impl FolderBackup<'_> {
     }
 }
 
-/// The services that a complete backup has: the required ones, and those whose data the node stores although
-/// its program has not started them.
-pub(super) fn services(registry: &Registry) -> Result<Vec<(String, MaybeStarted)>, Error> {
-    // In this order, a service that starts meanwhile is in one of the two lists.
+/// The services that a complete backup has: the required ones, and those whose data this node or another one
+/// stores although this node's program has not started them.
+pub(super) async fn services(
+    registry: &Registry,
+    transport: &dyn Transport,
+) -> Result<Vec<(String, MaybeStarted)>, Error> {
+    let mut members = BTreeSet::new();
+    for service in registry.services() {
+        // A service that cannot list its members cannot be saved either.
+        members.extend(service.members().await.unwrap_or_default());
+    }
+    let descriptions = peers::ask::<Description>(transport, members, &Request::Describe).await;
+    let mut elsewhere = Vec::from_iter(descriptions.into_iter().flat_map(|description| description.services));
+    elsewhere
+        .retain(|service| service.is_required && !registry.knows(&service.name, Kind::named(&service.kind)));
     let mut services =
-        BTreeMap::from_iter(registry.unstarted().into_keys().map(|name| (name, Err(UNSTARTED))));
+        BTreeMap::from_iter(elsewhere.into_iter().map(|service| (service.name, Err(ELSEWHERE))));
+    // In this order, a service that starts meanwhile is in one of the two lists.
+    services.extend(registry.unstarted().into_keys().map(|name| (name, Err(UNSTARTED))));
     services.extend(registry.each_service()?);
     Ok(services.into_iter().collect())
 }
@@ -109,3 +125,6 @@ fn write(manifest: &Manifest, folder: &Path) -> io::Result<()> {
     drop(file);
     rename_durably(&partial, &path)
 }
+
+const ELSEWHERE: &str = "another node has this service, but this node has not started it; if the program no longer has \
+                         the service, list it in `removing` or delete its data";

@@ -51,6 +51,7 @@ struct State {
     entries: BTreeMap<String, Entry>,
     /// The services that have had data in the node's directory, except those in `Config::removing`.
     stored: BTreeMap<String, Kind>,
+    removing: Vec<String>,
     is_closed: bool,
     /// The other nodes count this one as stopped until then.
     reserved_until: Option<Instant>,
@@ -100,12 +101,15 @@ impl State {
     }
 
     fn unstarted(&self) -> BTreeMap<String, Kind> {
-        let runs_under_another_name = |kind: Kind| {
-            kind.naming == Naming::Label && self.entries.values().any(|it| it.admission.layout.kind == kind)
-        };
         let mut unstarted = self.stored.clone();
-        unstarted.retain(|name, kind| !self.entries.contains_key(name) && !runs_under_another_name(*kind));
+        unstarted.retain(|name, kind| !self.has_started(name, *kind));
         unstarted
+    }
+
+    fn has_started(&self, name: &str, kind: Kind) -> bool {
+        let runs_under_another_name =
+            kind.naming == Naming::Label && self.entries.values().any(|it| it.admission.layout.kind == kind);
+        self.entries.contains_key(name) || runs_under_another_name
     }
 
     fn health(&self, name: &str, entry: &Entry) -> Result<(), Unhealthy> {
@@ -181,7 +185,11 @@ pub(super) type MaybeStarted = Result<Arc<dyn Service>, &'static str>;
 
 impl Registry {
     pub(super) fn new(config: &Config) -> Self {
-        Self(Mutex::new(State { is_local: config.is_local, ..State::default() }))
+        Self(Mutex::new(State {
+            is_local: config.is_local,
+            removing: config.removing.clone(),
+            ..State::default()
+        }))
     }
 
     /// Reserves a name. Two names with the same hash would share a Raft group, so they count as equal.
@@ -250,6 +258,12 @@ impl Registry {
     /// service at a time.
     pub(super) fn unstarted(&self) -> BTreeMap<String, Kind> {
         self.lock().unstarted()
+    }
+
+    /// Whether the program has started the service, or its config lists it for removal.
+    pub(super) fn knows(&self, name: &str, kind: Kind) -> bool {
+        let state = self.lock();
+        state.has_started(name, kind) || state.removing.iter().any(|removed| removed == name)
     }
 
     /// The service with this name, once it has started.

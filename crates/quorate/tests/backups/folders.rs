@@ -158,6 +158,23 @@ async fn a_node_that_stores_a_service_and_does_not_run_it_makes_no_complete_back
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_rolled_back_node_on_a_new_disk_makes_no_complete_backup() {
+    let mut cluster = TestCluster::start(3, start_with_cache).await.unwrap();
+    cluster.restart_with(2, async |node: &Cluster| node.kv("kv").await).await.unwrap();
+    cluster.replace_disk_keeping_id(2).await.unwrap();
+    cluster.ready().await.unwrap();
+    let [partial, complete] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let error = cluster.node(2).back_up(&partial).await.unwrap_err();
+    assert!(matches!(&error, Error::Task { service, .. } if service == "cache"), "{error}");
+    assert_eq!(names(partial.path()), ["kv.backup", "manifest.json"]);
+
+    cluster.config_mut(2).removing = vec!["cache".to_owned()];
+    cluster.restart(2).await.unwrap();
+    cluster.ready().await.unwrap();
+    cluster.node(2).back_up(&complete).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_copy_that_lacks_the_file_of_the_first_service_is_refused_instead_of_awaiting_init() {
     let mut cluster = stores(1).await;
     let folder = tempfile::tempdir().unwrap();

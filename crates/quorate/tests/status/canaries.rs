@@ -35,6 +35,12 @@ enum Renamed {
 }
 
 #[derive(Serialize, Deserialize)]
+enum Retyped<T> {
+    Add { item: String, count: T },
+    Clear,
+}
+
+#[derive(Serialize, Deserialize)]
 enum WithData {
     Add { item: String, count: u32 },
     Clear(bool),
@@ -120,6 +126,21 @@ async fn a_changed_command_is_a_problem_unless_its_version_is_higher() {
     assert_eq!(healthy(cluster.node(0)).await["findings"], json!([]));
     cluster.restart_with(2, start_orders::<Renamed, 1>).await.unwrap();
     assert_eq!(column(&healthy(cluster.node(0)).await["findings"], "cause"), json!(["versions_differ"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_changed_type_of_a_value_is_a_problem_unless_it_reads_the_same_values() {
+    let mut cluster = TestCluster::start(3, start_orders::<Original, 0>).await.unwrap();
+    cluster.restart_with(2, start_orders::<Retyped<String>, 0>).await.unwrap();
+    let verdict = until_types_differ(&cluster).await["verdict"].to_string();
+    assert!(verdict.contains("differ in `Add.count: integer` and `Add.count: text` between"), "{verdict}");
+
+    cluster.restart_with(2, start_orders::<Retyped<Vec<u32>>, 0>).await.unwrap();
+    let verdict = until_types_differ(&cluster).await["verdict"].to_string();
+    assert!(verdict.contains("`Add.count: [integer]`"), "{verdict}");
+
+    cluster.restart_with(2, start_orders::<Retyped<Option<u64>>, 0>).await.unwrap();
+    assert_eq!(healthy(cluster.node(0)).await["findings"], json!([]));
 }
 
 #[tokio::test(start_paused = true)]

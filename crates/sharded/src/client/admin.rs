@@ -122,13 +122,7 @@ impl Shared {
                     unblocked_at = Instant::now();
                 }
                 let is_short = |range: &RangeStatus| {
-                    let holds = |other: &NodeId| range.partition.replicas().contains(other);
-                    let usable = status
-                        .nodes
-                        .iter()
-                        .map(|it| it.id)
-                        .filter(|it| metadata.stays(*it) && (holds(it) || !metadata.is_outdated(*it)));
-                    holds(&node) && usable.count() < metadata.replicas
+                    range.partition.replicas().contains(&node) && metadata.lacks_nodes_for(&range.partition)
                 };
                 if status.is_idle && status.ranges.iter().any(is_short) {
                     return Err(Error::DrainNeedsNode { node });

@@ -11,7 +11,7 @@ use crate::state::metadata::{Health, Metadata, State};
 #[non_exhaustive]
 pub struct Status {
     /// Each node that has ever joined, in order of ID. A `quorate::Cluster` leaves out a node that it has
-    /// removed for its silence.
+    /// removed.
     pub nodes: Vec<NodeStatus>,
     /// The ranges in key order. There are none until [`replicas`](crate::Config::replicas) nodes have joined.
     pub ranges: Vec<RangeStatus>,

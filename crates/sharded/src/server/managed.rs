@@ -18,9 +18,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Server, Shared};
 use crate::client::backup_file::{Reader, file_error};
-use crate::protocol::Request;
+use crate::state::metadata::Metadata;
 use crate::state::metadata::sizing::FAULT_TOLERANT_VOTERS_MIN;
-use crate::state::metadata::{Metadata, State};
 use crate::types::blocking::{blocking, lock};
 use crate::{Error, Shard};
 
@@ -110,25 +109,36 @@ impl ManagedServer {
         })
     }
 
-    /// Removes a stopped node, and returns once each range has all its replicas without that node.
+    /// Removes a stopped node, and returns once each range has all its replicas without that node. As after a
+    /// removal for its silence, the node may return at any time.
     pub fn remove_member(&self, node: NodeId) -> BoxFuture<'_, Result<(), BoxError>> {
+        Box::pin(async move {
+            loop {
+                let server = self.server()?;
+                if server.continue_removal(node).await?.is_break() {
+                    return Ok(());
+                }
+                let pause = server.config.interval / 4;
+                // The wait must not keep a stopped server's log open.
+                drop(server);
+                sleep(pause).await;
+            }
+        })
+    }
+
+    /// Like [`remove_member`](Self::remove_member), but the node's ID cannot return.
+    pub fn drain_member(&self, node: NodeId) -> BoxFuture<'_, Result<(), BoxError>> {
         Box::pin(async move {
             let server = self.server()?;
             let metadata = server.metadata.read(|metadata| Metadata::clone(metadata)).await?;
-            let state = metadata.nodes.get(&node.get()).map(|member| member.state);
-            // A drain cannot be undone, so a wrong ID must not begin one.
-            let is_running = async || server.peers.call::<bool>(node, &Request::IsReserving).await.is_ok();
-            if state == Some(State::Active) && is_running().await {
-                return Err(format!("node {node} is running; stop it first").into());
+            server.check_stopped(&metadata, node).await?;
+            if !metadata.nodes.contains_key(&node.get()) {
+                return server.remove_from_metadata_group(node.get()).await;
             }
-            if state.is_some() {
-                // The client must not keep a stopped server's log open.
-                let client = server.client.clone();
-                drop(server);
-                return Ok(client.drain(node).await?);
-            }
-            // The node has stopped before it could register.
-            server.remove_from_metadata_group(node.get()).await
+            // The client must not keep a stopped server's log open.
+            let client = server.client.clone();
+            drop(server);
+            Ok(client.drain(node).await?)
         })
     }
 
@@ -217,13 +227,6 @@ impl ManagedServer {
 impl Shared {
     pub(super) fn is_leaving(&self) -> bool {
         Instant::now() < *lock(&self.leaving_until)
-    }
-
-    pub(super) async fn remove_from_metadata_group(&self, node: u64) -> Result<(), BoxError> {
-        if self.metadata.members().await?.get(node).is_some() {
-            self.metadata.change_members(Change::new().remove(node)).await?;
-        }
-        Ok(())
     }
 
     fn may_hand_over(&self, view: &Metadata) -> bool {

@@ -84,8 +84,8 @@ pub(crate) struct Member {
     /// Whether it gives its replicas away before a planned stop. Unlike a drain, that ends with the process.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_leaving: bool,
-    /// Whether it was removed for its silence. It may return, and its record then shows that its replicas
-    /// were this cluster's.
+    /// Whether a `Cluster` removes it once it has no replica, for its silence or for an operator. It may
+    /// return, and its record then shows that its replicas were this cluster's.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_forgotten: bool,
 }
@@ -332,6 +332,14 @@ impl Metadata {
         self.nodes.get(&node.into().get()).is_some_and(|member| member.version < self.version)
     }
 
+    /// Whether too few of the nodes that stay have a replica of the range, or could take one.
+    pub(crate) fn lacks_nodes_for(&self, range: &Partition) -> bool {
+        let is_usable = |node: &NodeId| {
+            self.stays(*node) && (range.replicas().contains(node) || !self.is_outdated(*node))
+        };
+        self.nodes.keys().copied().map(NodeId::new).filter(is_usable).count() < self.replicas
+    }
+
     /// The lowest application version among the programs of a group's nodes.
     pub(crate) fn lowest_version(&self, group: &Group) -> u32 {
         group.replicas.keys().map(|node| self.nodes[node].version).min().unwrap_or(0)
@@ -342,7 +350,7 @@ impl Metadata {
         self.restore.as_ref().filter(|restore| !restore.is_finished)
     }
 
-    /// The nodes that have not been removed, by an operator or for their silence.
+    /// The nodes that are neither removed nor forgotten.
     pub(crate) fn present_nodes(&self) -> impl Iterator<Item = (u64, &Member)> {
         let nodes = self.nodes.iter().map(|(node, member)| (*node, member));
         nodes.filter(|(node, member)| member.state != State::Removed && !self.is_forgotten(*node))
@@ -354,7 +362,7 @@ impl Metadata {
         self.present_nodes().map(entry).collect()
     }
 
-    /// Whether the node was removed for its silence, and has not returned.
+    /// Whether a `Cluster` has removed the node, and the node has not returned.
     pub(crate) fn is_forgotten(&self, node: u64) -> bool {
         // A recovered range lists its lost nodes until the planner has replaced them, which must know them.
         let is_listed = |range: &Partition| range.replicas().contains(&node.into());

@@ -7,9 +7,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_core::NodeId;
 use quorate_driver::handle::{Stop, Unhealthy, UnsafeToStop};
-use quorate_raft::client::operator::report::ReplicaReport;
+use quorate_raft::client::operator::Request;
+use quorate_raft::client::operator::report::{NodeReport, ReplicaReport};
 use quorate_sharded::internal::{Managed, ManagedServer};
 use quorate_sharded::{Server, Shard};
+use quorate_transport::Transport;
 use tokio::task::JoinSet;
 use tracing::{Instrument, Span};
 
@@ -20,7 +22,7 @@ use crate::cluster::kind::{Kind, Layout};
 use crate::cluster::node::blocking;
 use crate::cluster::restore::StagedBackup;
 use crate::cluster::service::{History, Service};
-use crate::cluster::{Cluster, Disagreement, Error, Handle, Replicated};
+use crate::cluster::{Cluster, Disagreement, Error, Handle, Replicated, peers};
 
 /// # A sharded service
 impl Cluster {
@@ -108,6 +110,7 @@ impl Cluster {
         slot.fill(Arc::new(Sharded {
             server,
             managed,
+            transport: Arc::clone(&resources.transport),
             size,
             had_ranges: stored > 1,
             span,
@@ -121,6 +124,7 @@ impl Cluster {
 struct Sharded<S: Shard> {
     server: Server<S>,
     managed: ManagedServer,
+    transport: Arc<dyn Transport>,
     size: usize,
     /// Whether the log had a range's replica at the start.
     had_ranges: bool,
@@ -182,7 +186,14 @@ impl<S: Shard> Service for Sharded<S> {
     }
 
     async fn remove_member(&self, node: NodeId) -> Result<(), BoxError> {
-        self.managed.remove_member(node).await
+        let others = self.managed.members().await?.into_iter().filter(|member| *member != node).collect();
+        let reports = peers::ask::<NodeReport>(&*self.transport, others, &Request::Report).await;
+        // The previous release lists each node that was not drained as a member, for ever.
+        if reports.iter().any(|report| report.release == PREVIOUS_RELEASE) {
+            self.managed.drain_member(node).await
+        } else {
+            self.managed.remove_member(node).await
+        }
     }
 
     async fn raise_replicas(&self) -> Result<(), BoxError> {
@@ -219,3 +230,4 @@ async fn restore(server: ManagedServer, backup: StagedBackup) {
 
 /// No server accepts this number, so it differs from each number that a user can set.
 const REPLICAS_UNSET: usize = usize::MAX;
+const PREVIOUS_RELEASE: &str = "0.1.5";

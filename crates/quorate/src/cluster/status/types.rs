@@ -31,8 +31,37 @@ fn names_of(shape: &Shape, shapes: &[Shape]) -> BTreeSet<String> {
         names.insert(if has_data { format!("{name}(..)") } else { name.clone() });
         // Variants often have the same fields, so the set of all structs can stay the same after a change.
         if let Some(content) = content.filter(|content| is_enum && content.kind == ShapeKind::Struct) {
-            names.extend(content.names.iter().map(|field| format!("{name}.{field}")));
+            for (position, field) in content.names.iter().enumerate() {
+                names.insert(format!("{name}.{field}"));
+                names.insert(format!("{name}.{field}: {}", value_type(content, position, shapes, DEPTH_MAX)));
+            }
+        } else if has_data {
+            names.insert(format!("{name}(..): {}", value_type(shape, position, shapes, DEPTH_MAX)));
+        } else if shape.kind == ShapeKind::Struct {
+            names.insert(format!("{name}: {}", value_type(shape, position, shapes, DEPTH_MAX)));
         }
     }
     names
 }
+
+/// Describes the type of a field, variant or element, such as `[text]`. An option counts as its content,
+/// because each reads the other's values.
+fn value_type(parent: &Shape, position: usize, shapes: &[Shape], depth_max: usize) -> String {
+    if let Some(Some(scalar)) = parent.scalars.get(position) {
+        return (*scalar).to_owned();
+    }
+    let shape = parent.children.get(position).and_then(|child| shapes.get(*child as usize));
+    let Some((shape, depth_max)) = shape.zip(depth_max.checked_sub(1)) else { return "_".to_owned() };
+    let children = (0..shape.children.len()).map(|position| value_type(shape, position, shapes, depth_max));
+    match shape.kind {
+        ShapeKind::Option => children.collect(),
+        ShapeKind::Sequence => format!("[{}]", Vec::from_iter(children).join(", ")),
+        ShapeKind::Map => format!("{{{}}}", Vec::from_iter(children).join(" => ")),
+        ShapeKind::Struct => "struct".to_owned(),
+        ShapeKind::Enum | ShapeKind::OpenEnum | ShapeKind::TaggedEnum => "enum".to_owned(),
+        ShapeKind::Any | ShapeKind::Unit => "_".to_owned(),
+    }
+}
+
+/// Collections can contain themselves.
+const DEPTH_MAX: usize = 4;

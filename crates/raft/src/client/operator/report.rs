@@ -107,7 +107,8 @@ pub struct ServiceReport {
 }
 
 /// The names of the fields or variants of each struct and enum in a type. A variant with data ends in `(..)`.
-/// An enum also has each field of its variants, as `Variant.field`. The order of the declarations has no
+/// An enum also has each field of its variants, as `Variant.field`. Each value is listed once more with its
+/// type, as in `count: integer`. The order of the declarations has no
 /// effect, as in the stored values.
 pub type TypeNames = BTreeSet<BTreeSet<String>>;
 

@@ -240,6 +240,11 @@ fn conflicting_types(assessment: &Assessment<'_>, service: &Service<'_>) -> Opti
     );
     let mut names = BTreeSet::from_iter(changed.iter().flatten());
     names.retain(|name| !changed.iter().all(|own| own.contains(*name)));
+    // The type of a value is news only if each node has that field or variant.
+    let differing = names.clone();
+    names.retain(|name| {
+        name.split_once(": ").is_none_or(|(field, _)| !differing.iter().any(|it| **it == field))
+    });
     // A field that is named with its variant needs no second mention.
     let with_variant =
         BTreeSet::from_iter(names.iter().filter_map(|name| Some(name.rsplit_once('.')?.1.to_owned())));
