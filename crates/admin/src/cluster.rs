@@ -37,24 +37,12 @@ pub(crate) async fn run(arguments: &Arguments, command: &Command) -> Result<Repo
         _ => command,
     };
     if !nodes.is_cluster() {
-        return commands::run(&group, command).await.map_err(explain_earlier_release);
+        return commands::run(&group, command).await;
     }
     let Some(name) = name else { return all::run(&nodes, command).await };
     match nodes.services().iter().find(|service| service.name == name) {
         Some(service) => service::run(&nodes, service, command).await,
         // The Raft client waits for a service that is about to start, and its error lists the others.
         None => commands::run(&group, command).await,
-    }
-}
-
-/// Servers that have only other groups may be the nodes of a `Cluster` that cannot list its services.
-fn explain_earlier_release(error: Failure) -> Failure {
-    match error.downcast_ref::<ClientError>() {
-        Some(refusal @ ClientError::Refused(cause)) if refusal.is_unknown_group() => {
-            let hint =
-                "a `Cluster` of release 0.1.4 or earlier needs --service, or the word `sharded` or `quorum`";
-            ClientError::Refused(format!("{cause}; {hint}")).into()
-        }
-        _ => error,
     }
 }

@@ -122,9 +122,11 @@ async fn each_command_works_with_a_secret() {
     assert!(status == 1 && answer.contains("node 3 is about to stop"), "{answer}");
     let (status, _, errors) = run("members --service typo --timeout 3s").await;
     assert!(status == 1 && errors.contains("no service `typo`; correct --service"), "{errors}");
-    // A node of release 0.1.4 does not know the node's protocol either.
     let (status, _, errors) = run("remove-node 9").await;
-    assert!(status == 1 && errors.contains("release 0.1.4 or earlier"), "{errors}");
+    assert!(
+        status == 1 && errors.contains("no `Cluster`") && errors.contains("upgrade it to 0.1.5"),
+        "{errors}"
+    );
     assert!(run("members --name other").await.2.contains("different cluster"));
 
     nodes[2].0.shutdown().await;

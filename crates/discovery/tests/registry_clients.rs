@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::support::{TTL, expect, instance, until};
 
-/// The server treats node 203 as release 0.1.2 would.
+/// The server cannot read the requests of node 203, as one before the previous release.
 fn is_unknown_request(from: NodeId, request: &[u8]) -> bool {
     from.get() == 203 && request[0] != 1
 }
@@ -54,11 +54,11 @@ async fn a_reader_watches_a_writer_registers_and_only_a_member_forwards() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_uses_a_server_of_an_earlier_release() {
+async fn a_client_names_the_upgrade_step_for_a_server_that_cannot_read_it() {
     let network = MemoryNetwork::new(1.into());
     let (_server, client) = (start(&network, Memory::new(1)).await, client(&network, 203));
-    let _registration = client.register("s", instance("a"), TTL).await.unwrap();
-    expect(&mut client.watch("s").unwrap(), &["a"]).await;
+    let error = client.register("s", instance("a"), TTL).await.unwrap_err();
+    assert!(error.to_string().contains("upgrade it to 0.1.5"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -109,7 +109,7 @@ impl Store {
     /// allocator arenas multiply its cache. The file belongs to one Raft log: keep, move and delete them
     /// together.
     ///
-    /// A file of release 0.1.2 is verified and converted, after which that release refuses it.
+    /// A file of version 1 is verified and converted.
     ///
     /// # Errors
     ///
@@ -181,8 +181,7 @@ impl Store {
     /// [`Limits::history_bytes_max`](crate::Limits::history_bytes_max) still bounds it, so raise that to hold
     /// the writes of this time.
     ///
-    /// The leader's value counts, so set it on all members. It takes effect once no member runs release
-    /// 0.1.2, and none can go back afterwards. In an upgraded cluster that has not committed the store's
+    /// The leader's value counts, so set it on all members. In an upgraded cluster that has not committed the store's
     /// version 2, a restart keeps revisions longer.
     #[must_use]
     #[doc(alias("retention", "auto compaction", "periodic"))]
@@ -195,7 +194,7 @@ impl Store {
     /// becomes the leader.
     ///
     /// Give all members the same value. A limit that is set through a call then lasts only until the next
-    /// election. As for [`with_history_age`](Self::with_history_age), no member may run release 0.1.2.
+    /// election.
     #[must_use]
     pub fn with_history_bytes_max(mut self, bytes: u64) -> Self {
         self.options.history_bytes_max = Some(bytes);
@@ -266,8 +265,7 @@ impl Machine {
         }
     }
 
-    /// Version 2 lets the file take format 3. Release 0.1.4 can run neither, so a member can go back until
-    /// the same moment.
+    /// Version 2 lets the file take format 3.
     fn raise_version(&mut self, versions: &RangeInclusive<u32>) -> io::Result<()> {
         if versions.contains(&VERSION_2) {
             self.state.tables.set(rows::VALUE_LOG.into(), Some(Bytes::new()))?;

@@ -167,7 +167,7 @@ async fn jobs_show_their_node_and_result_but_not_their_errors() {
     cluster.shutdown().await;
 }
 
-/// Answers the operator's protocol as release 0.1.4 does, and counts the calls.
+/// Answers the operator's protocol as a release before the previous one does, and counts the calls.
 #[derive(Default)]
 struct EarlierRelease(AtomicUsize);
 
@@ -180,7 +180,7 @@ impl Handler for EarlierRelease {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_earlier_release_is_shown_as_such_and_gets_one_query_a_second_from_many_viewers() {
+async fn an_earlier_release_is_told_to_upgrade_and_gets_one_query_a_second_from_many_viewers() {
     let directory = tempfile::tempdir().unwrap();
     let network = MemoryNetwork::new(ClusterId::from_name("test").unwrap());
     let earlier = Arc::new(EarlierRelease::default());
@@ -201,10 +201,10 @@ async fn an_earlier_release_is_shown_as_such_and_gets_one_query_a_second_from_ma
         stores.push(node.kv("kv").await.unwrap());
         nodes.push(node);
     }
-    let mixed = until(&nodes[0], |it| it["state"] == "healthy").await;
-    assert_eq!(mixed["nodes"][2]["release"], "0.1.4 or earlier");
-    assert_eq!(mixed["services"][0]["replicas"][2]["healthy"], Value::Null);
-    assert!(column(&mixed["findings"], "cause").as_array().unwrap().contains(&json!("earlier_release")));
+    let mixed =
+        until(&nodes[0], |it| column(&it["nodes"], "state") == json!(["ready", "ready", "unreachable"]))
+            .await;
+    assert!(mixed["nodes"][2]["reason"].as_str().unwrap().contains("upgrade it to 0.1.5"), "{mixed}");
 
     sleep(Duration::from_secs(5)).await;
     earlier.0.store(0, Ordering::Relaxed);
@@ -220,13 +220,6 @@ async fn an_earlier_release_is_shown_as_such_and_gets_one_query_a_second_from_ma
     join_all((0..50).map(view)).await;
     let queries = earlier.0.load(Ordering::Relaxed);
     assert!((5..=7).contains(&queries), "{queries}");
-
-    // Only a leader knows whether the earlier release keeps up.
-    stores[0].node().transfer_leadership(NodeId::new(1)).await.unwrap();
-    until(&nodes[0], |it| column(&it["nodes"], "safe_to_stop") == json!([true, true, true])).await;
-    stores[0].node().transfer_leadership(NodeId::new(3)).await.unwrap();
-    let unmeasured = until(&nodes[0], |it| it["state"] == "healthy").await;
-    assert_eq!(column(&unmeasured["nodes"], "safe_to_stop"), json!([null, null, null]));
 }
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -3,8 +3,7 @@
 #[cfg(test)]
 mod frozen;
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,14 +13,13 @@ use quorate_partition::{BoxError, Delta, PartitionId, PartitionMap, Redirect};
 use quorate_raft::client::Servers;
 use quorate_transport::codec::{Bincode, Codec};
 use quorate_transport::error::Reason;
-use quorate_transport::{Access, Message, ProtocolId, StatusCode, Transport};
+use quorate_transport::{Access, Message, ProtocolId, Transport};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::state::metadata::{Metadata, Replicas, Restore, recovery};
 use crate::state::range::{Assumption, Handover, Page, RestoreStep, Ticket};
-use crate::types::blocking::lock;
 use crate::types::codec::{cause, decode, encode};
 
 /// The transport protocol ID of the calls to a [`Server`](crate::Server).
@@ -228,7 +226,7 @@ pub(crate) struct Report {
     pub(crate) bytes: u64,
     pub(crate) split_at: Option<Bytes>,
     pub(crate) is_cold: bool,
-    /// `None` from release 0.1.2.
+    /// Each node sends it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) activity: Option<Activity>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -260,9 +258,6 @@ pub(crate) struct Peers {
     /// Only a remote client has them.
     pub(crate) seeds: Option<Arc<Servers>>,
     pub(crate) timeout: Duration,
-    /// For nodes of release 0.1.2: an application version that one of their ranges has committed, so that
-    /// they cannot go below it.
-    committed: Arc<Mutex<BTreeMap<NodeId, u32>>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -272,8 +267,6 @@ pub(crate) struct CallError {
     cause: String,
     pub(crate) outcome: Outcome,
     pub(crate) lacks_address: bool,
-    /// The node could not read the request, as when an earlier release lacks its variant.
-    pub(crate) is_unreadable: bool,
     /// Whether the call or its answer was lost.
     pub(crate) is_unanswered: bool,
 }
@@ -285,7 +278,7 @@ impl Peers {
         seeds: Option<Arc<Servers>>,
         timeout: Duration,
     ) -> Self {
-        Self { transport, local, seeds, timeout, committed: Arc::default() }
+        Self { transport, local, seeds, timeout }
     }
 
     pub(crate) async fn call<T: DeserializeOwned>(
@@ -298,7 +291,6 @@ impl Peers {
             cause: cause.to_string(),
             outcome,
             lacks_address: false,
-            is_unreadable: false,
             is_unanswered: false,
         };
         let answer = match self.local.as_ref().filter(|_| node == self.transport.local().node) {
@@ -321,7 +313,6 @@ impl Peers {
                 };
                 let answer = answer.map_err(|error| CallError {
                     lacks_address: error == quorate_transport::CallError::NotSent(Reason::UnknownPeer),
-                    is_unreadable: matches!(&error, quorate_transport::CallError::Remote(status) if status.code() == StatusCode::Rejected),
                     is_unanswered: !matches!(error, quorate_transport::CallError::Remote(_)),
                     ..failed(error.outcome(), &without_advice(&error.to_string()))
                 })?;
@@ -338,35 +329,12 @@ impl Peers {
         call: &Request,
         version: u32,
     ) -> Result<Served, CallError> {
-        let is_known = version == 0 || lock(&self.committed).get(&node) >= Some(&version);
-        if let (Request::Call { target, key, ticket: Some(ticket), body }, false) = (call, is_known) {
-            let target = *target;
-            let key = key.clone();
-            let ticket = *ticket;
-            let body = body.clone();
-            match self.call(node, &Request::VersionedCall { version, target, key, ticket, body }).await {
-                Err(error) if error.is_unreadable => {}
-                answer => return answer,
+        match call.clone() {
+            Request::Call { target, key, ticket: Some(ticket), body } if version > 0 => {
+                self.call(node, &Request::VersionedCall { version, target, key, ticket, body }).await
             }
-            let theirs = self.released_version(node, version).await;
-            let theirs = theirs.map_err(|error| CallError { outcome: Outcome::NotDone, ..error })?;
-            if theirs < version {
-                return Ok(Served::needs_version(version, theirs));
-            }
+            call => self.call(node, &call).await,
         }
-        self.call(node, call).await
-    }
-
-    /// The application version of a node of release 0.1.2, which does not check a command's. Its report needs
-    /// no majority of the metadata group, but may be behind.
-    async fn released_version(&self, node: NodeId, wanted: u32) -> Result<u32, CallError> {
-        let committed = self.call::<Reports>(node, &Request::Report).await?.replicas.version;
-        lock(&self.committed).insert(node, committed);
-        if committed >= wanted {
-            return Ok(committed);
-        }
-        let metadata: Metadata = self.call(node, &Request::Metadata).await?;
-        Ok(metadata.nodes.get(&node.get()).map_or(0, |member| member.version))
     }
 
     /// The largest key with its command, query or result.

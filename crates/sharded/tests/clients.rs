@@ -1,13 +1,12 @@
 //! Clients' credentials, and clients that reach another cluster.
 
-use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Outcome};
 use quorate_sharded::{Client, Handle, Log, PROTOCOL, Server, Shard};
 use quorate_test_support::transport::{Forward, Wrapper};
-use quorate_transport::codec::{Bincode, Codec, SelfDescribing};
+use quorate_transport::codec::{Codec, SelfDescribing};
 use quorate_transport::{MemoryNetwork, Rpc};
 use quorate_wal::SimulatedDisk;
 use tokio::time::Instant;
@@ -15,18 +14,9 @@ use tokio::time::Instant;
 use crate::store::{Command, Store, config};
 use crate::upgrades::{New, Old, SetIf};
 
-thread_local! {
-    /// The client that is treated as by release 0.1.2.
-    static AS_RELEASED: Cell<u64> = const { Cell::new(203) };
-}
-
-fn is_unknown_request(from: NodeId, request: &[u8]) -> bool {
-    from.get() == AS_RELEASED.get() && !is_released(request)
-}
-
-fn is_released(request: &[u8]) -> bool {
-    let request = Bincode::default().decode::<Bytes>(request);
-    request.is_ok_and(|request| !String::from_utf8_lossy(&request).contains("VersionedCall"))
+/// The server cannot read the requests of node 203, as one before the previous release.
+fn is_unknown_request(from: NodeId, _: &[u8]) -> bool {
+    from.get() == 203
 }
 
 async fn start(network: &MemoryNetwork, disk: SimulatedDisk, seed: u64) -> Server<Store> {
@@ -95,10 +85,14 @@ async fn a_client_of_an_earlier_release_gets_the_map_but_cannot_act_as_a_node() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_uses_a_server_of_an_earlier_release() {
+async fn a_client_names_the_upgrade_step_for_a_server_that_cannot_read_it() {
     let network = MemoryNetwork::new(1.into());
     let _server = start(&network, SimulatedDisk::new(1), 1).await;
-    assert_eq!(client(&network, 203).propose("k", Command::Append(1)).await, Ok(1));
+    let error = client(&network, 203).propose("k", Command::Append(1)).await.unwrap_err();
+    assert!(
+        error.to_string().contains("upgrade it to 0.1.5") && error.outcome() == Outcome::NotDone,
+        "{error}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -119,46 +113,11 @@ async fn a_client_refuses_another_cluster_and_returns_to_its_own() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_asks_its_seed_before_it_trusts_an_earlier_release() {
-    let network = MemoryNetwork::new(1.into());
-    network.set_seed("memory:db", ["memory:1"]);
-    let own = start(&network, SimulatedDisk::new(1), 1).await;
-    let client = Client::<Store>::connect(Arc::new(network.join(100.into())), "memory:db").unwrap();
-    for count in 1..=12 {
-        tokio::time::sleep(crate::store::ms(1000)).await;
-        assert_eq!(client.propose("k", Command::Append(1)).await, Ok(count));
-    }
-    own.shutdown().await;
-    network.set_seed("memory:db", ["memory:9"]);
-
-    AS_RELEASED.set(100);
-    let other = start(&network, SimulatedDisk::new(2), 2).await;
-    assert_eq!(client.propose("k", Command::Append(2)).await.unwrap_err().outcome(), Outcome::NotDone);
-    assert!(other.client().query("k", ()).await.unwrap().0.is_empty());
-    other.shutdown().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_client_keeps_working_after_a_rollback() {
-    let network = MemoryNetwork::new(1.into());
-    let (_server, client) = (start(&network, SimulatedDisk::new(1), 1).await, client(&network, 100));
-    for count in 1..=8 {
-        let began = Instant::now();
-        assert_eq!(
-            (client.propose("k", Command::Append(1)).await, began.elapsed().as_millis()),
-            (Ok(count), 0)
-        );
-        AS_RELEASED.set(100);
-        tokio::time::sleep(crate::store::ms(12_000)).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_server_of_the_last_release_gets_only_the_commands_that_its_program_knows() {
+async fn a_server_gets_only_the_commands_that_its_program_knows() {
     async fn send<S: Shard>() -> (bool, Option<u64>) {
         let network = MemoryNetwork::new(1.into());
         let _server = start_as::<S>(&network, SimulatedDisk::new(1), 1).await;
-        let client = Client::<New>::connect(Arc::new(network.join(203.into())), "memory:1").unwrap();
+        let client = Client::<New>::connect(Arc::new(network.join(100.into())), "memory:1").unwrap();
         client.propose("k", SetIf { value: 1, only_if: None }).await.unwrap();
         let result = client.propose("k", SetIf { value: 2, only_if: Some(1) }).await;
         assert!(

@@ -221,7 +221,7 @@ pub(super) async fn call<T: DeserializeOwned>(
 pub(super) fn explain(error: CallError, node: NodeId) -> ClientError {
     match error {
         CallError::Remote(status) if status.code() == StatusCode::Unsupported => {
-            ClientError::Refused(format!("node {node} runs release 0.1.4 or earlier; {EARLIER_RELEASE}"))
+            ClientError::Refused(format!("node {node} is {NO_CLUSTER}"))
         }
         CallError::Remote(status) if status.code() == StatusCode::Rejected => {
             ClientError::Refused(status.text().to_owned())
@@ -272,7 +272,8 @@ async fn ask(connection: &Connection, address: &str) -> Result<Answer, Miss> {
     }
 }
 
-const EARLIER_RELEASE: &str = "upgrade it, or ask each service, with --service or the word `sharded`";
+pub(super) const NO_CLUSTER: &str =
+    "no `Cluster`; if it is one of a release before 0.1.5, upgrade it to 0.1.5 first";
 const SILENT: &str = "no answer within the timeout";
 const SEARCH_PAUSE: Duration = Duration::from_millis(200);
 /// How long the other addresses may take after the first answer.

@@ -11,7 +11,7 @@ use quorate_raft::client::operator::{Removal, Request};
 use serde_json::json;
 use tokio::time::{sleep, timeout_at};
 
-use super::nodes::{self, Nodes, deadline_after};
+use super::nodes::{self, NO_CLUSTER, Nodes, deadline_after};
 use super::service;
 use crate::Failure;
 use crate::arguments::Arguments;
@@ -89,7 +89,8 @@ impl Run<'_> {
     async fn attempt(&mut self, nodes: &Nodes<'_>, number: usize) -> Result<(), ClientError> {
         let named = &self.removal.nodes;
         if !nodes.is_cluster() {
-            return Err(ClientError::Refused(NO_CLUSTER.to_owned()));
+            let advice = "otherwise use `change --remove`, `sharded drain` or `quorum remove-node`";
+            return Err(ClientError::Refused(format!("the servers are {NO_CLUSTER}; {advice}")));
         }
         if let Some(node) = named.iter().find(|node| nodes.has(**node)) {
             return Err(ClientError::Refused(format!("node {node} is running; stop it first")));
@@ -140,6 +141,4 @@ impl Run<'_> {
     }
 }
 
-const NO_CLUSTER: &str = "the servers are no `Cluster`, or run release 0.1.4 or earlier; upgrade them, or use `change --remove`, \
-                          `sharded drain` and `quorum remove-node`";
 const RETRY_PAUSE: Duration = Duration::from_millis(500);

@@ -105,8 +105,8 @@ impl View {
         if !nodes.is_cluster() {
             let ids = Vec::from_iter(nodes.other_servers.iter().map(NodeId::to_string)).join(", ");
             return Err(ClientError::Refused(format!(
-                "the nodes that answer ({ids}) run release 0.1.4 or earlier, or are no `Cluster`, so they have no status; use \
-                 `health`, with --service for a `Cluster`"
+                "the nodes that answer ({ids}) are {}; otherwise use `health`",
+                super::nodes::NO_CLUSTER
             )));
         }
         let contact = nodes.contact(0);

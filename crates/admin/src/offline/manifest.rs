@@ -7,7 +7,7 @@ use quorate_raft::client::operator::manifest::Manifest;
 
 use super::problem::{Kind, Problem};
 
-/// `None` for a folder of release 0.1.4, and for a scheduled backup of release 0.1.5 by default.
+/// `None` for an older folder that has none.
 pub(super) fn read(folder: &Path) -> Result<Option<Manifest>, Problem> {
     let path = folder.join(Manifest::FILE);
     let bytes = match fs::read(&path) {

@@ -18,7 +18,7 @@ impl Kv {
         kv
     }
 
-    /// The ordinary command goes first, because each release takes it.
+    /// The ordinary command goes first, because each application version takes it.
     pub(super) async fn propose_exempt(&self, command: Command) -> Result<StoreReply, ClientError> {
         let reply = self.client.propose(StoreCommand(command.clone())).await?;
         if !matches!(reply, StoreReply(Reply::Refused(Refusal::Full { .. }))) {
@@ -30,8 +30,8 @@ impl Kv {
             _ => return Ok(reply),
         };
         match self.client.propose(StoreCommand(exempt)).await {
-            // The cluster has not committed version 2, or the server runs release 0.1.4.
-            Err(ClientError::VersionRequired(_) | ClientError::Codec(_)) => Ok(reply),
+            // The cluster has not committed version 2.
+            Err(ClientError::VersionRequired(_)) => Ok(reply),
             result => result,
         }
     }

@@ -497,19 +497,8 @@ impl Kv {
     ) -> Result<ScanPage, Error> {
         let revision = revisions.map(|(read, _)| read);
         let put_by = revisions.map_or(Revision::MAX, |(_, put_by)| put_by);
-        let reply = match self
-            .query(consistency, Query::Scan { keys: keys.clone(), revision, limit, has_values, put_by })
-            .await
-        {
-            // The server runs release 0.1.2.
-            Err(Error::Client(ClientError::Codec(_))) => {
-                self.query(consistency, Query::Range { keys, revision, limit }).await
-            }
-            reply => reply,
-        };
-        match reply? {
+        match self.query(consistency, Query::Scan { keys, revision, limit, has_values, put_by }).await? {
             Reply::Scan(page) => Ok(page),
-            Reply::Range { revision, entries, next } => Ok(ScanPage { current: revision, entries, next }),
             other => Err(unexpected(&other)),
         }
     }

@@ -57,25 +57,16 @@ impl Kv {
 
     /// Lists all leases by ID, each with its first keys. A long list is read in pages, so it is not of one
     /// moment.
-    ///
-    /// # Errors
-    ///
-    /// [`ClientError::VersionRequired`] from a server of release 0.1.3 or earlier.
     pub async fn leases(&self) -> Result<Vec<LeaseInfo>, Error> {
         let mut all = Vec::new();
         let mut rest = Some(LeaseId::from(0));
         while let Some(first) = rest {
-            match self.query(self.consistency, Query::Leases(first)).await {
-                Ok(Reply::Leases { leases, next }) => {
+            match self.query(self.consistency, Query::Leases(first)).await? {
+                Reply::Leases { leases, next } => {
                     all.extend(leases);
                     rest = next;
                 }
-                Ok(other) => return Err(unexpected(&other)),
-                Err(Error::Client(ClientError::Codec(_))) => {
-                    let cause = "listing leases needs release 0.1.4 on the server";
-                    return Err(ClientError::VersionRequired(cause.to_owned()).into());
-                }
-                Err(error) => return Err(error),
+                other => return Err(unexpected(&other)),
             }
         }
         Ok(all)

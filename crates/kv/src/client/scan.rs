@@ -80,7 +80,7 @@ impl Scan {
         Self { has_values: false, ..self }
     }
 
-    /// The store's revision at the latest page. A server of release 0.1.2 reports the one that was read.
+    /// The store's revision at the latest page.
     pub fn store_revision(&self) -> Option<Revision> {
         self.store_revision
     }
@@ -132,13 +132,8 @@ impl Scan {
             self.store_revision = Some(page.current);
             self.read_token = Some(self.kv.client.read_token());
             self.rest = page.next.map(|next| from_key(&keys, &next));
-            let mut entries = page.entries;
-            // A server of release 0.1.2 sends the values anyway.
-            if !self.has_values {
-                entries.iter_mut().for_each(|entry| entry.value.clear());
-            }
-            if !entries.is_empty() {
-                return Ok(Some(entries));
+            if !page.entries.is_empty() {
+                return Ok(Some(page.entries));
             }
         }
         Ok(None)

@@ -86,7 +86,6 @@ impl Watch {
     /// Fills in [`Change::previous`]. Call it before the first [`next`](Self::next).
     ///
     /// The changes then come from the history, which must still have them. That costs a read for each batch.
-    /// Servers of release 0.1.2 refuse it.
     #[doc(alias = "prev_kv")]
     pub fn with_previous(mut self) -> Self {
         self.has_previous = true;

@@ -70,7 +70,7 @@ pub(crate) enum Query {
         from: (Revision, Bytes),
     },
     Usage,
-    /// `Range`, with the store's revision. Release 0.1.2 knows neither this nor the following ones.
+    /// `Range`, with the store's revision.
     Scan {
         keys: Keys,
         revision: Option<Revision>,
@@ -94,9 +94,9 @@ pub(crate) enum Query {
     },
     /// A `Get` of each of these keys.
     Batch(Packed),
-    /// The leases from this ID on. Release 0.1.3 does not know it.
+    /// The leases from this ID on.
     Leases(LeaseId),
-    /// The replicated clock at the last command. Release 0.1.4 does not know it.
+    /// The replicated clock at the last command.
     Clock,
 }
 

@@ -217,20 +217,14 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// As for [`backup_to`](Self::backup_to), or [`ClientError::VersionRequired`] from a server of release
-    /// 0.1.3 or earlier.
+    /// As for [`backup_to`](Self::backup_to).
     pub async fn backup_without_history_to(
         &self,
         path: impl AsRef<Path>,
         progress: impl FnMut(u64),
     ) -> Result<EntryId, ClientError> {
         let path = path.as_ref().to_owned();
-        match self.download(AdminRequest::StartBackupWithoutHistory, path, progress).await {
-            Err(ClientError::Codec(_)) => Err(ClientError::VersionRequired(
-                "a backup without history needs release 0.1.4 on the server".to_owned(),
-            )),
-            result => result,
-        }
+        self.download(AdminRequest::StartBackupWithoutHistory, path, progress).await
     }
 
     async fn download(

@@ -12,8 +12,8 @@ use super::ClientError;
 use super::link::{Answer, Effect, Link, Route};
 use super::protocol::{self, Code, Failure, Reply, Request};
 use super::servers::Servers;
-use crate::client::feed::streams::Filter;
 use crate::node::feed::buffer::{Cursor, Page};
+use crate::node::feed::key_set::KeySet;
 use crate::types::read_token::ReadToken;
 
 pub(super) struct Polls {
@@ -55,7 +55,7 @@ impl Link {
     pub(crate) async fn poll(
         self: &Arc<Self>,
         cursor: Cursor,
-        filter: Filter,
+        keys: KeySet,
         waits: bool,
     ) -> Result<(Page, ReadToken), ClientError> {
         let attempts = self.attempts();
@@ -63,8 +63,7 @@ impl Link {
             Ok(permit) => (permit, if waits { POLL_WAIT } else { Duration::ZERO }),
             Err(_) => (attempts.acquire(&self.polls.brief).await?, Duration::ZERO),
         };
-        let request =
-            |wait| Request::Poll { cursor, filter: filter.clone(), log: ReadToken::default(), wait };
+        let request = |wait| Request::Poll { cursor, keys: keys.clone(), log: ReadToken::default(), wait };
         let Answer { bytes, token, .. } = self.send_now(&request(wait), Effect::None, attempts).await?;
         let page = protocol::decode_page(bytes).map_err(|error| ClientError::Codec(error.to_string()))?;
         drop(permit);

@@ -11,7 +11,6 @@ use quorate_core::internal::Scratch;
 use quorate_transport::{Access, Body, ProtocolId};
 
 use super::Consistency;
-use crate::client::feed::streams::Filter;
 use crate::node::feed::Keys;
 use crate::node::feed::buffer::{Cursor, Events, Item, Page};
 use crate::node::feed::key_set::KeySet;
@@ -50,14 +49,14 @@ pub(super) enum Request {
     },
     Poll {
         cursor: Cursor,
-        filter: Filter,
+        keys: KeySet,
         log: ReadToken,
         wait: Duration,
     },
     Admin(Bytes),
 }
 
-/// What version 2 adds to a request: the cluster that the client uses, and the first and the last that it has
+/// What each request names: the cluster that the client uses, and the first and the last that it has
 /// left for a successor.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub(super) struct Expected {
@@ -104,8 +103,7 @@ pub(super) struct Failure {
 
 /// Why an attempt failed. The numbers are sent, so the order is fixed.
 ///
-/// The codes from `Indeterminate` to `Denied` become the `ClientError` of the same name. Only a request of
-/// version 2 gets `Denied`, `OtherCluster` or `Successor`.
+/// The codes from `Indeterminate` to `Denied` become the `ClientError` of the same name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Code {
     /// Not done. Retry on another server.
@@ -139,7 +137,7 @@ pub(super) enum Code {
 }
 
 /// Starts the text of an `Unsupported` status from a node that serves other groups, and does not expect to
-/// serve this one. It is part of the protocol. Earlier releases only show it.
+/// serve this one. It is part of the protocol.
 pub(super) const NO_SUCH_GROUP: &str = "it has no such group, and ";
 
 impl Code {
@@ -199,14 +197,11 @@ impl Request {
         }
     }
 
-    /// Without `expected`, it is in version 1.
-    pub(super) fn encode(&self, expected: Option<Expected>) -> Body {
+    pub(super) fn encode(&self, expected: Expected) -> Body {
         let mut head = Scratch::default();
         let out = &mut *head;
-        out.put_u8(expected.map_or(VERSION, |_| WITH_EXPECTED));
-        if let Some(expected) = expected {
-            expected.write(out);
-        }
+        out.put_u8(REQUEST_VERSION);
+        expected.write(out);
         let mut payload = None;
         match self {
             Self::Route => out.put_u8(0),
@@ -229,13 +224,10 @@ impl Request {
                 put_token(out, *token);
                 payload = Some(query);
             }
-            Self::Poll { cursor, filter, log, wait } => {
-                out.put_u8(if matches!(filter, Filter::One(_)) { 5 } else { 7 });
+            Self::Poll { cursor, keys, log, wait } => {
+                out.put_u8(7);
                 put_cursor(out, *cursor);
-                match filter {
-                    Filter::One(keys) => put_keys(out, keys),
-                    Filter::Many(set) => put_list(out, set.ranges(), put_keys),
-                }
+                put_list(out, keys.ranges(), put_keys);
                 put_token(out, *log);
                 out.put_u32_le(wait.as_millis() as u32);
             }
@@ -247,12 +239,14 @@ impl Request {
         with_payload(head, payload.unwrap_or(&Bytes::new()))
     }
 
-    pub(super) fn decode(bytes: Bytes) -> Result<(Self, Option<Expected>), WireError> {
+    pub(super) fn decode(bytes: Bytes) -> Result<(Self, Expected), WireError> {
         use Consistency::{Lease, Linearizable, Local, Sequential};
+        // The previous release closes its sessions in version 1, which names no cluster.
+        let is_bare_close = bytes.starts_with(&[1, 2]);
         let mut reader = Reader::new(bytes);
         let expected = match reader.u8()? {
-            VERSION => None,
-            WITH_EXPECTED => Some(Expected::read(&mut reader)?),
+            REQUEST_VERSION => Expected::read(&mut reader)?,
+            _ if is_bare_close => Expected::default(),
             version => return Err(WireError::Version(version)),
         };
         let request = match reader.u8()? {
@@ -270,12 +264,9 @@ impl Request {
                 token: token(&mut reader)?,
                 query: reader.rest(),
             },
-            kind @ (5 | 7) => Self::Poll {
+            7 => Self::Poll {
                 cursor: cursor(&mut reader)?,
-                filter: match kind {
-                    5 => Filter::One(keys(&mut reader)?),
-                    _ => Filter::Many(KeySet::new(reader.list(keys)?)),
-                },
+                keys: KeySet::new(reader.list(keys)?),
                 log: token(&mut reader)?,
                 wait: Duration::from_millis(reader.u32()?.into()),
             },
@@ -290,7 +281,7 @@ impl Reply {
     pub(super) fn encode(self) -> Body {
         let mut head = Scratch::default();
         let out = &mut *head;
-        out.put_u8(VERSION);
+        out.put_u8(REPLY_VERSION);
         put_optional(out, self.leader.map(NodeId::get));
         put_token(out, self.token);
         out.put_u8(self.result.as_ref().map_or_else(|failure| failure.code as u8, |_| 0));
@@ -358,15 +349,14 @@ impl OpenedSession {
     }
 }
 
-/// `from` is the request's cursor. Without keys, a new progress event goes last among the others.
-pub(super) fn encode_page(page: Page, from: Cursor, has_keys: bool) -> Bytes {
+pub(super) fn encode_page(page: Page) -> Bytes {
     let mut out = BytesMut::new();
     match page {
         Page::Gap(first) => {
             out.put_u8(1);
             out.put_u64_le(first);
         }
-        Page::Events(Events { items, next, has_more, progress }) if has_keys => {
+        Page::Events(Events { items, next, has_more, progress }) => {
             out.put_u8(2);
             put_cursor(&mut out, next);
             put_list(&mut out, &items, |out, item| {
@@ -379,14 +369,6 @@ pub(super) fn encode_page(page: Page, from: Cursor, has_keys: bool) -> Bytes {
                 put_indexed(&mut out, progress);
             }
         }
-        Page::Events(Events { items, next, progress, .. }) => {
-            let last = items.last().map_or(from.index, |item| item.at.index);
-            let events = items.into_iter().map(|item| (item.at.index, item.event));
-            let events = Vec::from_iter(events.chain(progress.filter(|(index, _)| *index >= last)));
-            out.put_u8(0);
-            put_cursor(&mut out, next);
-            put_list(&mut out, &events, put_indexed);
-        }
     }
     out.freeze()
 }
@@ -396,15 +378,6 @@ pub(super) fn decode_page(bytes: Bytes) -> Result<Page, WireError> {
     let event = |reader: &mut Reader| reader.counted_bytes().map(|event| Bytes::copy_from_slice(&event));
     let mut reader = Reader::new(bytes);
     let page = match reader.u8()? {
-        0 => Page::Events(Events {
-            next: cursor(&mut reader)?,
-            // It is for one subscription, which takes all events.
-            items: reader.list(|reader| {
-                let at = Cursor { index: reader.u64()?, skip: u64::MAX };
-                Ok(Item { at, key: None, event: event(reader)? })
-            })?,
-            ..Events::default()
-        }),
         1 => Page::Gap(reader.u64()?),
         2 => Page::Events(Events {
             next: cursor(&mut reader)?,
@@ -431,7 +404,7 @@ fn put_indexed(out: &mut impl BufMut, (index, event): &(Index, Bytes)) {
 fn versioned(bytes: Bytes) -> Result<Reader, WireError> {
     let mut reader = Reader::new(bytes);
     match reader.u8()? {
-        VERSION => Ok(reader),
+        REPLY_VERSION => Ok(reader),
         version => Err(WireError::Version(version)),
     }
 }
@@ -479,8 +452,8 @@ fn put_optional_bytes(out: &mut impl BufMut, bytes: Option<&[u8]>) {
     }
 }
 
-const VERSION: u8 = 1;
-const WITH_EXPECTED: u8 = 2;
+const REQUEST_VERSION: u8 = 2;
+const REPLY_VERSION: u8 = 1;
 const TEXT_CHARS_MAX: usize = 1024;
 /// The size of a reply without its result.
 pub(super) const REPLY_HEAD_BYTES: usize = 27;
@@ -504,11 +477,10 @@ mod tests {
                 Request::Close(vec![session]),
                 Request::Propose { once: Some((session, number)), version: 3, command: bytes.clone(), is_urgent: false },
                 Request::Query { consistency: Consistency::Sequential, token, query: bytes.clone() },
-                Request::Poll { cursor, filter: Filter::One(Keys::prefix(&bytes)), log: token, wait: Duration::from_secs(2) },
-                Request::Poll { cursor, filter: Filter::Many(KeySet::new(vec![Keys::prefix(&bytes), "k".into()])), log: token, wait: Duration::ZERO },
+                Request::Poll { cursor, keys: KeySet::new(vec![Keys::prefix(&bytes), "k".into()]), log: token, wait: Duration::from_secs(2) },
                 Request::Admin(bytes.clone()),
             ] {
-                for expected in [None, Some(Expected { current: token.instance, replaced: [Instance::decode(number), None], follows: code > 7 })] {
+                for expected in [Expected::default(), Expected { current: token.instance, replaced: [Instance::decode(number), None], follows: code > 7 }] {
                     prop_assert_eq!(Request::decode(request.encode(expected).into_bytes()), Ok((request.clone(), expected)));
                 }
             }
@@ -521,8 +493,8 @@ mod tests {
             let items = vec![Item { key: Some(bytes.clone()), ..item }];
             let progress = Some((number, bytes));
             let keyed = Events { items, next: cursor, has_more: true, progress };
-            for (page, has_keys) in [(Page::Gap(number), true), (Page::Events(plain), false), (Page::Events(keyed), true)] {
-                let encoded = encode_page(page.clone(), cursor, has_keys);
+            for page in [Page::Gap(number), Page::Events(plain), Page::Events(keyed)] {
+                let encoded = encode_page(page.clone());
                 prop_assert!(decode_page(encoded.slice(..encoded.len() - 1)).is_err());
                 prop_assert_eq!(decode_page(encoded), Ok(page));
             }
@@ -540,12 +512,12 @@ mod tests {
         let request =
             Request::Propose { once: Some((1.into(), 2)), version: 3, command: "c".into(), is_urgent: true };
         let expected = [&[1, 3, 1][..], &1u128.to_le_bytes(), &2u64.to_le_bytes(), &[3, 0, 0, 0, b'c']];
-        assert_eq!(request.encode(None).into_bytes(), expected.concat());
+        assert_eq!(Request::decode(expected.concat().into()), Err(WireError::Version(1)));
         let cluster =
             Expected { current: Instance::decode(5), replaced: [6, 7].map(Instance::decode), follows: true };
         let second =
             [&[2][..], &[5, 6, 7].map(u64::to_le_bytes).concat(), &[1], &expected.concat()[1..]].concat();
-        assert_eq!(request.encode(Some(cluster)).into_bytes(), second);
+        assert_eq!(request.encode(cluster).into_bytes(), second);
         let reply =
             Reply { leader: None, token: ReadToken::default(), result: Err(Code::Closed.because("t")) };
         assert_eq!(reply.encode().into_bytes(), [&[1][..], &[0; REPLY_HEAD_BYTES - 2], &[13, b't']].concat());

@@ -46,18 +46,16 @@ pub struct ServiceNames(Arc<Shared>);
 pub(super) struct Caller {
     node: NodeId,
     access: Access,
-    expected: Option<Expected>,
+    expected: Expected,
 }
 
 impl Caller {
     pub(super) fn local(node: NodeId) -> Self {
-        Self { node, access: Access::Member, expected: None }
+        Self { node, access: Access::Member, expected: Expected::default() }
     }
 
     fn require(self, needed: Access) -> Result<(), Failure> {
-        // A client that sends version 1 of the protocol does not know `Denied`.
-        let code = if self.expected.is_some() { Code::Denied } else { Code::Refused };
-        self.access.require(needed).map_err(|refusal| code.because(refusal.text()))
+        self.access.require(needed).map_err(|refusal| Code::Denied.because(refusal.text()))
     }
 }
 
@@ -246,7 +244,7 @@ impl Shared {
                         Some(served) if caller.access >= request.access() => served.responder.notify(request),
                         _ => {}
                     }
-                    Ok::<_, WireError>(())
+                    Ok::<_, String>(())
                 },
                 move |from, call| {
                     let bytes = call.body.len();
@@ -257,7 +255,7 @@ impl Shared {
                         let serves_any = !called.read().unwrap_or_else(PoisonError::into_inner).is_empty();
                         names.lock().unwrap_or_else(PoisonError::into_inner).refusal(group, serves_any)
                     });
-                    Ok::<_, WireError>(answer(served, caller, request, bytes, lane))
+                    Ok::<_, String>(answer(served, caller, request, bytes, lane))
                 },
             )
             .map_err(|error| StartError::Transport(error.to_string()))
@@ -277,9 +275,12 @@ fn decode(
     groups: &Groups,
     node: NodeId,
     call: Incoming,
-) -> Result<(Option<Arc<Served>>, Caller, Request), WireError> {
+) -> Result<(Option<Arc<Served>>, Caller, Request), String> {
     let served = groups.read().unwrap_or_else(PoisonError::into_inner).get(&call.channel).cloned();
-    let (request, expected) = Request::decode(call.body)?;
+    let (request, expected) = Request::decode(call.body).map_err(|error| match error {
+        WireError::Version(1) => "the client is too old; upgrade it to 0.1.5 or later".to_owned(),
+        error => error.to_string(),
+    })?;
     Ok((served, Caller { node, access: call.access, expected }, request))
 }
 

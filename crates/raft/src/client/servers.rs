@@ -43,7 +43,6 @@ struct State {
     current: Option<Choice>,
     /// Counts the choices, so that a late failure of an earlier choice does not move the client again.
     turn: u64,
-    chosen: Option<Instant>,
     /// The address of the latest choice. The next search starts after it.
     address: Option<String>,
     /// The members, as a server last reported them.
@@ -66,7 +65,6 @@ struct State {
 impl State {
     fn choose(&mut self, node: NodeId, address: Option<String>) -> Choice {
         self.turn += 1;
-        self.chosen = Some(Instant::now());
         self.refusal = None;
         self.address = address.or_else(|| self.members.get(&node).cloned());
         *self.current.insert(Choice { node, turn: self.turn })

@@ -150,7 +150,7 @@ impl Drop for Sessions {
                 if let Some(Ok(server)) = server {
                     let _ = servers
                         .transport()
-                        .try_send(server.node(), self.link.exchange.message(&request, None));
+                        .try_send(server.node(), self.link.exchange.notification(&request));
                 }
             }
         }

@@ -1,10 +1,7 @@
 //! The change feed, on members and clients.
 
 use futures_util::{FutureExt, StreamExt};
-use quorate_driver::network::Network;
-use quorate_raft::client::{CLIENT_PROTOCOL, FEED_PROTOCOL};
 use quorate_raft::feed::{FeedError, Subscription};
-use quorate_transport::{Incoming, Message, Transport};
 use tokio::time::timeout;
 
 use super::*;
@@ -118,36 +115,4 @@ async fn a_subscriber_that_is_far_behind_misses_nothing_and_delays_no_other() {
         tokio::join!(through(&mut slow, 20_002), through(&mut late, 20_002), client.propose(2));
     assert!(all.into_iter().eq(1..=20_002) && even.into_iter().eq((2..=20_002).step_by(2)));
     assert_eq!(through(&mut current, 20_001).await, [20_001]);
-}
-
-/// A proxy rejects the requests that release 0.1.2 does not know.
-#[tokio::test(start_paused = true)]
-async fn subscriptions_work_on_a_server_without_shared_streams() {
-    let mut cluster = CounterService::formed(|_, _| {}).await;
-    let (old, inner) = (Arc::new(cluster.network.join(9.into())), cluster.join(10));
-    inner.dial("memory:1").await.unwrap();
-    let forward = |protocol| {
-        let inner = inner.clone();
-        let on_call = move |_, call: Incoming| {
-            let inner = inner.clone();
-            let is_known = call.body[0] == 1 && call.body[1] < 7;
-            let reply = async move {
-                Ok(inner.call(1.into(), Message::new(protocol, call.body)).await.unwrap().into())
-            };
-            is_known.then_some(reply).ok_or("unknown version")
-        };
-        Network::serve_clients(old.clone(), protocol, |_, _| Ok(()), on_call).unwrap()
-    };
-    let _networks = [CLIENT_PROTOCOL, FEED_PROTOCOL].map(forward);
-    let client = Client::<Counter>::connect(cluster.join(100), "memory:9").unwrap();
-    let mut cut = Faults::default();
-    cut.cut = Cut::Both;
-    (1..=3u64).for_each(|member| cluster.transports[&100].set_peer(member.into(), cut));
-    let (mut odd, mut even) = (client.subscribe(0).with_keys("odd"), client.subscribe(0).with_keys("even"));
-    for first in [1, 3] {
-        let seen =
-            tokio::join!(through(&mut odd, first), through(&mut even, first + 1), cluster.node(1).propose(2));
-        assert_eq!((seen.0, seen.1), (vec![first], vec![first + 1]));
-        sleep(100 * SECOND).await;
-    }
 }

@@ -130,3 +130,21 @@ async fn a_mistaken_recovery_keeps_no_client_from_the_working_cluster() {
     cluster.node(1).stopped().await;
     assert_eq!((old.propose(1u64).await, new.propose(1u64).await), (Ok(6), Ok(7)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_or_server_of_version_1_is_told_to_upgrade() {
+    use quorate_raft::client::CLIENT_PROTOCOL;
+    use quorate_transport::{Message, Transport};
+
+    let mut cluster = CounterService::formed(|_, _| {}).await;
+    let old = Arc::new(cluster.network.join(9.into()));
+    let refusal = old.call(1.into(), Message::new(CLIENT_PROTOCOL, vec![1, 0])).await.unwrap_err();
+    assert!(refusal.to_string().contains("upgrade it to 0.1.5"), "{refusal}");
+
+    let on_call = |_, _| Err::<std::future::Pending<_>, _>("unknown version");
+    let _server =
+        quorate_driver::network::Network::serve_clients(old, CLIENT_PROTOCOL, |_, _| Ok(()), on_call);
+    let client = Client::<Counter>::connect(cluster.join(100), "memory:9").unwrap();
+    let refusal = client.propose(1u64).await.unwrap_err();
+    assert!(refusal.to_string().contains("upgrade it to 0.1.5 first"), "{refusal}");
+}

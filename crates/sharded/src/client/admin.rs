@@ -33,7 +33,7 @@ impl<S: Shard> Client<S> {
     }
 
     /// Commits an application version in all ranges, in a cluster with `raft.manual_version_commit`. No node
-    /// can then go back to an older program, or to release 0.1.2. Repeating it is safe.
+    /// can then go back to an older program. Repeating it is safe.
     ///
     /// # Errors
     ///
@@ -197,9 +197,6 @@ impl Shared {
             peers.timeout = KEEP_TIMEOUT;
             match peers.call(node, &Request::Admin(Admin::KeepReplica(range))).await {
                 Ok(answer) => accepted(answer).map(drop),
-                Err(error) if error.is_unreadable => Err(Error::Rejected(format!(
-                    "node {node} runs an earlier release; upgrade all nodes first"
-                ))),
                 Err(error) if error.outcome == Outcome::NotDone => Err(Error::Unavailable(error.to_string())),
                 Err(error) => Err(Error::Indeterminate(error.to_string())),
             }

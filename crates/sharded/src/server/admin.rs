@@ -56,11 +56,11 @@ impl Shared {
         }
     }
 
-    /// Refuses what release 0.1.2 cannot apply.
+    /// Refuses a restore or recovery until the metadata group has committed the version that applies it.
     async fn check_upgraded(&self) -> Result<Result<(), String>, BoxError> {
         self.metadata.read(|_| ()).await?;
         let is_upgraded = self.metadata.status().application_version >= Metadata::APPLICATION_VERSION;
-        let advice = "the cluster can still go back to release 0.1.2; upgrade or drain those nodes and, with \
+        let advice = "the metadata has not committed its version; start or drain each node that is down and, with \
                       `manual_version_commit`, call `commit_version`";
         Ok(if is_upgraded { Ok(()) } else { Err(advice.to_owned()) })
     }

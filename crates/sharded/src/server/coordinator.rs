@@ -111,7 +111,7 @@ async fn rebalance(
     if !catalog.accepts_plans() {
         return Ok(());
     }
-    // Release 0.1.2 lacks the command.
+    // Version 0 of the metadata lacks the command.
     if let Some(range) = view.doomed_range().filter(|_| server.metadata.status().application_version >= 1) {
         return Ok(server.propose(Command::Recovery(metadata::recovery::Command::KeepLast(range))).await??);
     }

@@ -71,11 +71,9 @@ impl Shared {
         }
         let preferred = partition?.replicas()[0];
         // A replica that is damaged or behind would hand the leadership back.
+        let request = Request::Replica(group.id);
         let is_fit =
-            async || match self.peers.call::<ReplicaState>(preferred, &Request::Replica(group.id)).await {
-                Ok(state) => state.may_lead,
-                Err(error) => error.is_unreadable,
-            };
+            async || self.peers.call::<ReplicaState>(preferred, &request).await.is_ok_and(|it| it.may_lead);
         if preferred.get() != self.id && view.answers(preferred) && view.stays(preferred) && is_fit().await {
             let _ = node
                 .transfer_leadership(preferred)
@@ -128,32 +126,29 @@ impl Shared {
         match state.map_err(|_| {
             format!("the new replica on node {} does not run, or hears no leader", newcomer.node)
         })? {
-            None => Ok(true),
-            Some(state) if state.id.is_none() => {
+            state if state.id.is_none() => {
                 Err(format!("the new replica on node {} has panicked", newcomer.node).into())
             }
-            Some(state) if newcomer.is_learner => Ok(state.applied >= version || state.is_spare),
-            Some(_) => {
+            state if newcomer.is_learner => Ok(state.applied >= version || state.is_spare),
+            _ => {
                 let change = Change::new().add_learner(newcomer.node, "").if_version(version);
                 Ok(node.change_members(change).await.map(|_| false)?)
             }
         }
     }
 
-    /// Waits until a new replica has panicked, or runs and as a learner has a leader. Release 0.1.2 does not
-    /// tell.
-    async fn await_newcomer(&self, group: u64, newcomer: &Newcomer) -> Option<ReplicaState> {
+    /// Waits until a new replica has panicked, or runs and as a learner has a leader.
+    async fn await_newcomer(&self, group: u64, newcomer: &Newcomer) -> ReplicaState {
         loop {
             match self.peers.call::<ReplicaState>(newcomer.node, &Request::Replica(group)).await {
-                Err(error) if error.is_unreadable => return None,
-                Ok(state) if state.has_panicked && state.id.is_none() => return Some(state),
+                Ok(state) if state.has_panicked && state.id.is_none() => return state,
                 // A node that is behind the metadata may still run an earlier replica, which would get the
                 // vote and then be deleted.
                 Ok(state)
                     if state.id == Some(newcomer.replica)
                         && (!newcomer.is_learner || state.leader.is_some()) =>
                 {
-                    return Some(state);
+                    return state;
                 }
                 _ => sleep(self.config.raft.heartbeat_interval).await,
             }

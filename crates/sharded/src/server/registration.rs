@@ -47,7 +47,7 @@ impl Shared {
         }
     }
 
-    /// Corrects the record when this process changes, or a snapshot from release 0.1.4 has lacked some of it.
+    /// Corrects the record when this process changes, or an older snapshot has lacked some of it.
     pub(super) async fn keep_record_current(&self) -> Result<Infallible, BoxError> {
         loop {
             if let Err(error) = self.update_record().await {

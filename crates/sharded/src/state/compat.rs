@@ -1,4 +1,4 @@
-//! Reads the logs and snapshots of the example store of release 0.1.1, from which this crate grew. They are
+//! Reads the logs and snapshots of the example store, from which this crate grew. They are
 //! bincode, so the types here, and `State`, `Group`, `Process` and `Span`, keep the order of their fields and
 //! variants.
 

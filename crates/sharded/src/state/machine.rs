@@ -1,5 +1,5 @@
-//! Connects the two state machines to Raft. They write the self-describing encoding, and also read release
-//! 0.1.1's.
+//! Connects the two state machines to Raft. They write the self-describing encoding, and also read the
+//! example store's.
 
 use std::io::Read;
 use std::ops::{Deref, RangeInclusive};

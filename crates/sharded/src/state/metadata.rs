@@ -47,8 +47,7 @@ pub(crate) struct Restore {
     /// The keys at which the backup's ranges start. The cluster splits there, and nowhere else.
     pub(crate) starts: BTreeSet<Bytes>,
     pub(crate) is_finished: bool,
-    /// The Raft instances of the metadata groups whose clients may follow this cluster. Release 0.1.4 drops
-    /// it.
+    /// The Raft instances of the metadata groups whose clients may follow this cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) lineage: Vec<u64>,
 }
@@ -65,9 +64,9 @@ pub(crate) struct Member {
     pub(crate) version: u32,
     /// The groups in which it has had no vote for a while, as after the loss of its disk.
     pub(crate) without_vote: BTreeSet<u64>,
-    /// Whether it takes no replica after its last one is gone. A drain in release 0.1.1 did not ensure that.
+    /// Whether it takes no replica after its last one is gone. The drains in older logs do not ensure that.
     pub(crate) is_closing: bool,
-    /// How long the coordinators have found it silent. Release 0.1.2 drops this and the later fields, so
+    /// How long the coordinators have found it silent. An older snapshot may lack this and the later fields, so
     /// `apply` must not read them.
     #[serde(default)]
     pub(crate) silence: Duration,
@@ -537,10 +536,9 @@ impl Metadata {
     }
 }
 
-/// Once the group has this version, no node runs release 0.1.2. Ranges then split in place, and can be
-/// restored and recovered.
+/// From this version on, ranges split in place, and can be restored and recovered.
 pub(crate) const RECOVERY_VERSION: u32 = 1;
-/// Once the group has this version, no node runs release 0.1.4. The number of replicas can then change.
+/// From this version on, the number of replicas can change.
 pub(crate) const RESIZE_VERSION: u32 = 2;
 
 /// The nodes for which `holds` is true, if they are a majority.

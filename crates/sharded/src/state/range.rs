@@ -27,7 +27,7 @@ use crate::{Context, Schema, Shard};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Command<C> {
-    /// Only the logs of release 0.1.1 have commands without a ticket.
+    /// Only the example store's logs have commands without a ticket.
     Apply {
         key: Bytes,
         ticket: Option<Ticket>,
@@ -49,9 +49,9 @@ pub(crate) enum Handover {
     Adopt { keys: Span, digest: u64 },
     /// Deletes the frozen state.
     Release,
-    /// The `Import` of release 0.1.1.
+    /// The `Import` of the example store.
     ImportEntries(Vec<(Bytes, Bytes)>),
-    /// The `Adopt` of release 0.1.1.
+    /// The `Adopt` of the example store.
     AdoptEntries(Span),
     /// Freezes the keys of a new range, which each node then starts from its own replica.
     Split(Offspring),
@@ -67,7 +67,7 @@ pub(crate) struct Page {
     pub(crate) offset: usize,
     pub(crate) bytes: Bytes,
     pub(crate) is_last: bool,
-    /// The state's application version. Release 0.1.2 has no migrations, and sends none.
+    /// The state's application version. Older logs have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) version: Option<u32>,
 }
@@ -137,7 +137,7 @@ pub(crate) struct Range<S: Shard> {
     salvage: Option<Salvage>,
     /// The pages of a handover that the range has yet to adopt.
     imported: Vec<Page>,
-    /// The same from release 0.1.1.
+    /// The same from the example store.
     pub(crate) imported_entries: Vec<(Bytes, Bytes)>,
 }
 
@@ -164,7 +164,7 @@ impl<S: Shard> SerdeStateMachine for Range<S> {
     }
 
     fn migrate(&mut self, versions: RangeInclusive<u32>, _: &ApplyContext) {
-        // Release 0.1.2 has recorded no version for a state on its way.
+        // An older log has no version for a state on its way.
         self.frozen_version = self.frozen_version.or(self.frozen.as_ref().map(|_| versions.start() - 1));
         self.imported.iter_mut().for_each(|page| _ = page.version.get_or_insert(versions.start() - 1));
         self.application_version = *versions.end();
@@ -330,7 +330,7 @@ impl<S: Shard> Range<S> {
         self.frozen = Some((fingerprint(&bytes), bytes));
     }
 
-    /// For the snapshots of release 0.1.1.
+    /// For the snapshots of the example store.
     pub(crate) fn set_frozen(&mut self, state: S) -> Result<(), String> {
         encode(&Contents { state, ..Contents::default() }).map(|bytes| self.keep_frozen(bytes))
     }

@@ -173,8 +173,7 @@ impl Config {
     pub(crate) fn of_metadata(&self) -> quorate_raft::Config {
         let mut config = self.of_group(0);
         config.sleep_after = None;
-        // The coordinator commits version 2 only for a resize, so that other clusters can go back to release
-        // 0.1.4.
+        // The coordinator commits version 2 only for a resize, which is its only use.
         config.manual_version_commit |= self.managed.is_some();
         if let Some(seed) = &mut config.seed {
             // A restore needs a running cluster, and that serves no call before the restore.

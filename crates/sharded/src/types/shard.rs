@@ -80,7 +80,7 @@ pub trait Shard: Default + Serialize + DeserializeOwned + Send + Sync + 'static 
         let _ = (versions, context);
     }
 
-    /// Reads the ranges of the example store of release 0.1.1. Leave it unset for any other state.
+    /// Reads the ranges of the example store from which this crate grew. Leave it unset for any other state.
     const RELEASED: Option<Released<Self>> = None;
 }
 
@@ -158,7 +158,7 @@ pub(crate) fn catch_panic<T>(method: &str, call: impl FnOnce() -> T) -> Result<T
 pub(crate) type Entries = Vec<(Bytes, Bytes)>;
 pub(crate) type Writes = Vec<(Bytes, Option<Bytes>)>;
 
-/// Converts the data of the example store of release 0.1.1 to a [`Shard`]'s types.
+/// Converts the data of the example store from which this crate grew to a [`Shard`]'s types.
 pub struct Released<S: Shard> {
     /// A state with these keys and values.
     pub state: fn(Entries) -> S,

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_raft::client::{ClientError, Consistency};
+use quorate_raft::client::Consistency;
 
 use crate::types::message::{Query, Reply, ScanPage, unexpected};
 use crate::{Entry, Error, Keys, Kv, Revision};
@@ -60,12 +60,9 @@ impl Overlay {
                 revision: self.revision,
                 has_values,
             };
-            let page = match kv.query(consistency, query).await {
-                Ok(Reply::Replacements(page)) => page,
-                Ok(other) => return Err(unexpected(&other)),
-                // The server runs release 0.1.2.
-                Err(Error::Client(ClientError::Codec(_))) => break,
-                Err(error) => return Err(error),
+            let page = match kv.query(consistency, query).await? {
+                Reply::Replacements(page) => page,
+                other => return Err(unexpected(&other)),
             };
             self.from = page.end();
             for change in page.changes {

@@ -1,4 +1,4 @@
-//! Reads a file of release 0.1.2: plain redb, with the rows of a snapshot in one table.
+//! Reads a file of version 1: plain redb, with the rows of a snapshot in one table.
 
 use std::io::{self, ErrorKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};

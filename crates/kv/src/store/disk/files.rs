@@ -154,7 +154,7 @@ pub(super) enum Format {
     Two,
 }
 
-/// A file with a lock that also excludes redb's own, and so release 0.1.2.
+/// A file with a lock that also excludes redb's own.
 #[derive(Debug)]
 pub(super) struct Locked {
     backend: FileBackend,

@@ -128,7 +128,7 @@ impl Model {
         store.machine.restore(&mut self.memory.snapshot().reader()).and_then(|()| flush(store))
     }
 
-    /// Replaces the file with what release 0.1.2 leaves after a crash.
+    /// Replaces the file with one of version 1, as a crash leaves it.
     fn write_format_1(&self) {
         let _ = fs::remove_file(&self.path);
         let database = redb::Database::create(&self.path).unwrap();

@@ -1,4 +1,4 @@
-//! The bytes of the commands, replies and refusals that release 0.1.3 sends. A change needs a new format
+//! The bytes of the commands, replies and refusals that the previous release sends. A change needs a new format
 //! version. The tests in the parent module freeze the queries, their answers, the batches and the events.
 
 use std::fmt::Debug;

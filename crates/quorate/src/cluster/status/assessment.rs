@@ -35,9 +35,6 @@ pub(super) struct Service<'a> {
     pub(super) copies: usize,
     pub(super) serves: bool,
     pub(super) fault_tolerance: usize,
-    /// Whether `fault_tolerance` counts on a node of an earlier release, of which no report says that it
-    /// keeps up.
-    is_tolerance_assumed: bool,
 }
 
 impl<'a> Assessment<'a> {
@@ -63,7 +60,6 @@ impl<'a> Assessment<'a> {
                 Some(Answer::Report(report)) if report.is_stopping => NodeState::Stopping,
                 Some(Answer::Report(report)) if !report.services.is_empty() && is_ready() => NodeState::Ready,
                 Some(Answer::Report(_)) => NodeState::NotReady,
-                Some(Answer::Unsupported) => NodeState::Unknown,
                 _ if address.is_some_and(|address| taken.contains(address)) => NodeState::Replaced,
                 _ => NodeState::Unreachable,
             };
@@ -92,17 +88,12 @@ impl<'a> Assessment<'a> {
         if !node.state.answers() || node.state == NodeState::Stopping {
             return None;
         }
-        // A node that is not ready may be getting a vote or a replica that no list has yet.
-        let mut answer = if node.state == NodeState::NotReady { None } else { Some(true) };
-        for service in self.required().filter(|service| !service.serves || service.has_voter(node.id)) {
-            if service.fault_tolerance == 0 {
-                return Some(false);
-            }
-            if service.is_tolerance_assumed {
-                answer = None;
-            }
+        let mut needed = self.required().filter(|service| !service.serves || service.has_voter(node.id));
+        if needed.any(|service| service.fault_tolerance == 0) {
+            return Some(false);
         }
-        answer
+        // A node that is not ready may be getting a vote or a replica that no list has yet.
+        (node.state != NodeState::NotReady).then_some(true)
     }
 }
 
@@ -136,7 +127,6 @@ impl<'a> Service<'a> {
             copies: newest.map_or(0, |replica| replica.copies),
             serves: false,
             fault_tolerance: 0,
-            is_tolerance_assumed: false,
         };
 
         let peer = |id: u64| survey.peers.get(&id);
@@ -151,7 +141,6 @@ impl<'a> Service<'a> {
         if service.serves {
             let works = |id: u64| match peer(id).map(|peer| &peer.answer) {
                 Some(Answer::Report(report)) => !report.is_stopping && service.is_healthy_on(id),
-                Some(Answer::Unsupported) => true,
                 Some(Answer::Silence(_)) | None => false,
             };
             // Any members can share a key, so each failed member counts against each set of copies.
@@ -160,9 +149,6 @@ impl<'a> Service<'a> {
             let healthy = service.replicas().filter(|(id, _)| service.is_healthy_on(*id));
             let measured = healthy.filter_map(|(_, replica)| replica.fault_tolerance).min();
             service.fault_tolerance = measured.map_or(counted, |measured| measured.min(counted));
-            let cannot_report = |id: u64| peer(id).is_some_and(|it| matches!(it.answer, Answer::Unsupported));
-            let has_unknown_voter = service.voters().any(cannot_report);
-            service.is_tolerance_assumed = has_unknown_voter && measured.is_none();
         }
         service
     }

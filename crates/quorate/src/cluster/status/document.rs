@@ -71,10 +71,7 @@ fn node(assessment: &Assessment<'_>, node: &Node<'_>) -> NodeStatus {
         _ => None,
     };
     let last_error = assessment.survey.last_error(node.id).map(last_errors::describe);
-    let release = match node.state {
-        NodeState::Unknown => Some("0.1.4 or earlier".to_owned()),
-        _ => report.map(|report| report.release.clone()),
-    };
+    let release = report.map(|report| report.release.clone());
     NodeStatus {
         id: node.id.to_string(),
         address: node.address.cloned(),

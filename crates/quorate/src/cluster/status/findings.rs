@@ -42,7 +42,6 @@ enum Cause {
     VersionsDiffer,
     VersionPending,
     ServiceChanging,
-    EarlierRelease,
 }
 
 /// A finding before it is merged with those of the other services.

@@ -39,7 +39,7 @@ async fn report(job: &StartedJob, is_backup: bool, now: SystemTime) -> JobReport
     } else {
         JobResult::None
     };
-    // Release 0.1.5 records no date for a run. The holder of the lock then has an estimate.
+    // The previous release records no date for a run. The holder of the lock then has an estimate.
     let estimate = status.last_success.map(|success| success.began).filter(|_| !is_backup);
     let began = history.and_then(|history| history.began).or(estimate);
     let failure = history.and_then(|history| history.failure);

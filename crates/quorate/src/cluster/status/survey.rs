@@ -35,8 +35,6 @@ pub(super) struct Peer {
 
 pub(super) enum Answer {
     Report(NodeReport),
-    /// It runs release 0.1.4 or earlier.
-    Unsupported,
     Silence(String),
 }
 
@@ -48,7 +46,7 @@ impl Peer {
     pub(super) fn report(&self) -> Option<&NodeReport> {
         match &self.answer {
             Answer::Report(report) => Some(report),
-            Answer::Unsupported | Answer::Silence(_) => None,
+            Answer::Silence(_) => None,
         }
     }
 
@@ -158,7 +156,7 @@ impl Asker<'_> {
                 Peer { slow_round_trip, ..Peer::new(Answer::Report(report)) }
             }
             Err(CallError::Remote(status)) if status.code() == StatusCode::Unsupported => {
-                Peer::new(Answer::Unsupported)
+                Peer::new(Answer::Silence(CANNOT_REPORT.to_owned()))
             }
             Err(CallError::Remote(status)) => Peer::new(Answer::Silence(status.text().to_owned())),
             // The connection's own error says more, such as that the secrets differ.
@@ -216,3 +214,5 @@ impl Asker<'_> {
 }
 
 const CONFIRMATIONS: usize = 2;
+const CANNOT_REPORT: &str =
+    "it gives no report; if it runs a release before 0.1.5, upgrade it to 0.1.5 first";

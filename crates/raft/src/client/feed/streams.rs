@@ -17,8 +17,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::FeedError;
 use super::queue::Queue;
-use crate::client::{ClientError, Link, runtime_id};
-use crate::node::feed::Keys;
+use crate::client::{Link, runtime_id};
 use crate::node::feed::buffer::{Buffer, Cursor, Page};
 use crate::node::feed::key_set::KeySet;
 use crate::types::read_token::ReadToken;
@@ -36,31 +35,12 @@ pub(crate) enum Origin {
     Client(Arc<Link>),
 }
 
-/// What a poll asks for.
-#[derive(Clone, PartialEq, Debug)]
-pub(crate) enum Filter {
-    /// The form of release 0.1.2, whose pages lack the events' keys.
-    One(Keys),
-    Many(KeySet),
-}
-
-impl Filter {
-    pub(crate) fn into_set(self) -> KeySet {
-        match self {
-            Self::One(keys) => KeySet::new(vec![keys]),
-            Self::Many(set) => set,
-        }
-    }
-}
-
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Kind {
     /// At the end of the feed.
     Current,
     /// For queues that have a backlog, so that it does not delay the others.
     Behind,
-    /// For one subscription, on a server of release 0.1.2.
-    Single,
 }
 
 /// Adds queues to a stream. Each queue holds one, so the stream ends with its last queue, and their number
@@ -109,21 +89,15 @@ impl Streams {
 
     /// Fetches one page, with a token that names its log. If `waits`, this is a long poll, which waits for an
     /// event.
-    async fn poll(
-        &self,
-        cursor: Cursor,
-        filter: Filter,
-        waits: bool,
-    ) -> Result<(Page, ReadToken), FeedError> {
+    async fn poll(&self, cursor: Cursor, keys: KeySet, waits: bool) -> Result<(Page, ReadToken), FeedError> {
         // A stream that never has to wait must still let other tasks run.
         tokio::task::consume_budget().await;
         match &self.origin {
             Origin::Member(buffer) => {
-                let keys = filter.into_set();
                 let wait = if waits { MEMBER_WAIT } else { Duration::ZERO };
                 Ok((buffer.poll(cursor, &keys, wait).await.ok_or(FeedError::Stopped)?, ReadToken::default()))
             }
-            Origin::Client(link) => Ok(link.poll(cursor, filter, waits).await?),
+            Origin::Client(link) => Ok(link.poll(cursor, keys, waits).await?),
         }
     }
 }
@@ -146,12 +120,11 @@ impl Stream {
     /// A new queue interrupts a poll that waits. The next poll does not wait, so a series of joins starves no
     /// queue.
     async fn run(mut self) {
-        let created = Instant::now();
         let mut waits = false;
         loop {
             self.queues.append(&mut self.joined);
             self.queues.extend(std::iter::from_fn(|| self.joins.try_recv().ok()));
-            let Some((cursor, filter)) = self.request() else {
+            let Some((cursor, keys)) = self.request() else {
                 let Some(queue) = self.joins.recv().await else { return };
                 self.joined.push(queue);
                 continue;
@@ -169,7 +142,7 @@ impl Stream {
                     sleep_until(start + POLL_TIME_MIN).await;
                     Some(())
                 };
-                match select(pin!(streams.poll(cursor, filter, waits)), pin!(interruption)).await {
+                match select(pin!(streams.poll(cursor, keys, waits)), pin!(interruption)).await {
                     Either::Left((result, _)) => Some(result),
                     // A new queue has interrupted the poll.
                     Either::Right((Some(()), _)) => None,
@@ -179,34 +152,28 @@ impl Stream {
             };
             waits = result.is_some() && self.kind != Kind::Behind;
             if let Some(result) = result {
-                self.deliver(&result, created.elapsed());
+                self.deliver(&result);
             }
         }
     }
 
     /// The lowest cursor, and the keys of all queues. `None` if there is no queue.
-    fn request(&mut self) -> Option<(Cursor, Filter)> {
+    fn request(&mut self) -> Option<(Cursor, KeySet)> {
         self.queues.retain(|queue| queue.strong_count() > 0);
         let queues = self.queues.iter().filter_map(Weak::upgrade);
-        let (cursors, mut keys): (Vec<_>, Vec<_>) =
+        let (cursors, keys): (Vec<_>, Vec<_>) =
             queues.map(|queue| (queue.lock().cursor, queue.keys.clone())).unzip();
-        let filter = match self.kind {
-            Kind::Single => Filter::One(keys.pop()?),
-            _ => Filter::Many(KeySet::covering(keys)),
-        };
-        Some((cursors.into_iter().min()?, filter))
+        Some((cursors.into_iter().min()?, KeySet::covering(keys)))
     }
 
     /// Hands each queue its part of a result, and moves those that need another stream.
-    fn deliver(&mut self, result: &Result<(Page, ReadToken), FeedError>, age: Duration) {
-        let is_old_server = matches!(result, Err(FeedError::Client(ClientError::VersionRequired(_))));
+    fn deliver(&mut self, result: &Result<(Page, ReadToken), FeedError>) {
         let mut deliveries = Vec::new();
         for queue in self.queues.drain(..).filter_map(|queue| queue.upgrade()) {
             let delivery = queue.change(|state| {
                 let mut bytes = 0;
                 match result {
                     Ok((page, token)) => bytes = state.receive(&queue.keys, page, *token),
-                    Err(_) if is_old_server => {}
                     Err(error) => state.fail(error.clone()),
                 }
                 // A queue leaves its stream when it is full, or has failed permanently.
@@ -220,23 +187,16 @@ impl Stream {
             Ok((Page::Events(page), _)) => (Some(page.has_more), page.next),
             _ => (None, Cursor::default()),
         };
-        let next_kind = match self.kind {
-            _ if is_old_server => Some(Kind::Single),
-            Kind::Behind if has_more == Some(false) => Some(Kind::Current),
-            // The servers may have been upgraded.
-            Kind::Single if result.is_ok() && age >= SINGLE_FOR => Some(Kind::Current),
-            _ => None,
-        };
         let is_full = has_more == Some(true);
         let was_full = std::mem::replace(&mut self.was_full, is_full);
-        match next_kind {
-            Some(kind) => {
-                for delivery in &deliveries {
-                    delivery.queue.join(self.streams.find_stream(kind));
-                }
+        if self.kind == Kind::Behind && has_more == Some(false) {
+            for delivery in &deliveries {
+                delivery.queue.join(self.streams.find_stream(Kind::Current));
             }
-            None if is_full => self.split(deliveries, next, was_full),
-            None => self.queues.extend(deliveries.iter().map(|delivery| Arc::downgrade(&delivery.queue))),
+        } else if is_full {
+            self.split(deliveries, next, was_full);
+        } else {
+            self.queues.extend(deliveries.iter().map(|delivery| Arc::downgrade(&delivery.queue)));
         }
     }
 
@@ -290,7 +250,5 @@ impl Drop for Stream {
 const QUEUES_MAX: usize = 256;
 /// Spaces the interruptions, because a server may not learn that a poll was cancelled.
 const POLL_TIME_MIN: Duration = Duration::from_millis(10);
-/// How long a stream of `Kind::Single` runs before its queue tries a shared stream again.
-const SINGLE_FOR: Duration = Duration::from_secs(60);
 /// The longest wait of a poll of a member's own buffer.
 const MEMBER_WAIT: Duration = Duration::from_secs(3600);

@@ -74,7 +74,7 @@ pub enum NodeState {
     Unreachable,
     /// It does not answer, and a node with another ID has its address.
     Replaced,
-    /// It runs a release that cannot report.
+    /// A state that another release has.
     #[serde(other)]
     Unknown,
 }

@@ -1,4 +1,4 @@
-//! The bytes of the client calls that release 0.1.3 sends. A change needs a new format version.
+//! The bytes of the client calls that the previous release sends and reads. A change needs a new format version.
 
 use std::time::Duration;
 
@@ -10,7 +10,6 @@ use super::{
     CLIENT_PROTOCOL, Code, Expected, FEED_PROTOCOL, OpenedSession, Reply, Request, decode_page, encode_page,
 };
 use crate::client::Consistency;
-use crate::client::feed::streams::Filter;
 use crate::node::feed::Keys;
 use crate::node::feed::buffer::{Cursor, Events, Item, Page};
 use crate::node::feed::key_set::KeySet;
@@ -31,14 +30,14 @@ fn an_opened_session_is_frozen() {
 }
 
 #[test]
-fn requests_are_frozen_in_both_versions() {
+fn requests_are_frozen() {
     let session = SessionId::from(2_u128);
     let token = ReadToken { instance: Instance::decode(5), index: 6 };
     let propose = |once| Request::Propose { once, version: 4, command: "c".into(), is_urgent: false };
     let query = |consistency| Request::Query { consistency, token, query: "q".into() };
-    let poll = |filter| Request::Poll {
+    let poll = |keys| Request::Poll {
         cursor: Cursor { index: 2, skip: 3 },
-        filter,
+        keys,
         log: token,
         wait: Duration::from_millis(7),
     };
@@ -53,38 +52,32 @@ fn requests_are_frozen_in_both_versions() {
         (query(Consistency::Lease), "04 01 0500000000000000 0600000000000000 71"),
         (query(Consistency::Sequential), "04 02 0500000000000000 0600000000000000 71"),
         (query(Consistency::Local), "04 03 0500000000000000 0600000000000000 71"),
-        (
-            poll(Filter::One(Keys::range("a", "b"))),
-            "05 0200000000000000 0300000000000000 \
-             01000000 61 01 01000000 62 \
-             0500000000000000 0600000000000000 07000000",
-        ),
         (Request::Admin("a".into()), "06 61"),
         (
-            poll(Filter::Many(ranges)),
+            poll(ranges),
             "07 0200000000000000 0300000000000000 \
              02000000 01000000 61 01 01000000 62 01000000 63 00 \
              0500000000000000 0600000000000000 07000000",
         ),
     ];
     assert_frozen(
-        "01",
-        |request| request.encode(None).into_bytes(),
-        |bytes| decode_request(bytes, None),
-        &cases,
-    );
-    assert_frozen(
         "02 0800000000000000 0900000000000000 0a00000000000000 01",
-        |request| request.encode(Some(cluster())).into_bytes(),
-        |bytes| decode_request(bytes, Some(cluster())),
+        |request| request.encode(cluster()).into_bytes(),
+        |bytes| decode_request(bytes, cluster()),
         &cases,
     );
     assert_frozen(
         "02 0000000000000000 0000000000000000 0000000000000000 00",
-        |request| request.encode(Some(Expected::default())).into_bytes(),
-        |bytes| decode_request(bytes, Some(Expected::default())),
+        |request| request.encode(Expected::default()).into_bytes(),
+        |bytes| decode_request(bytes, Expected::default()),
         &cases,
     );
+}
+
+#[test]
+fn sessions_are_closed_in_version_1_too() {
+    let bytes = [&[1, 2, 1, 0, 0, 0][..], &2_u128.to_le_bytes()].concat();
+    assert_eq!(decode_request(bytes.into(), Expected::default()), Request::Close(vec![2_u128.into()]));
 }
 
 #[test]
@@ -124,30 +117,8 @@ fn failures_are_frozen() {
 }
 
 #[test]
-fn pages_for_one_subscription_are_frozen() {
-    let encode = |page: &Page| encode_page(page.clone(), Cursor::default(), false);
-    let item = Item { at: Cursor { index: 4, skip: u64::MAX }, key: None, event: "e".into() };
-    let empty = Events { next: Cursor { index: 2, skip: 3 }, ..Events::default() };
-    let one_event = Page::Events(Events { items: vec![item], ..empty.clone() });
-    assert_frozen(
-        "",
-        encode,
-        |bytes| decode_page(bytes).unwrap(),
-        &[
-            (Page::Events(empty.clone()), "00 0200000000000000 0300000000000000 00000000"),
-            (one_event.clone(), "00 0200000000000000 0300000000000000 01000000 0400000000000000 01000000 65"),
-            (Page::Gap(2), "01 0200000000000000"),
-        ],
-    );
-
-    // This layout has no field for progress, which is sent as an ordinary event.
-    let progress = Page::Events(Events { progress: Some((4, "e".into())), ..empty });
-    assert_eq!(encode(&progress), encode(&one_event));
-}
-
-#[test]
-fn pages_for_many_subscriptions_are_frozen() {
-    let encode = |page: &Page| encode_page(page.clone(), Cursor::default(), true);
+fn pages_are_frozen() {
+    let encode = |page: &Page| encode_page(page.clone());
     let keyed = Item { at: Cursor { index: 4, skip: 5 }, key: Some("k".into()), event: "e".into() };
     let keyless = Item { key: None, ..keyed.clone() };
     let empty = Events { next: Cursor { index: 2, skip: 3 }, ..Events::default() };
@@ -186,7 +157,7 @@ const _: fn(Request) = |request| match request {
     Request::Query { consistency, .. } => match consistency {
         Consistency::Linearizable | Consistency::Lease | Consistency::Sequential | Consistency::Local => {}
     },
-    Request::Poll { filter: Filter::One(_) | Filter::Many(_), .. } => {}
+    Request::Poll { .. } => {}
 };
 
 fn cluster() -> Expected {
@@ -197,7 +168,7 @@ fn cluster() -> Expected {
     }
 }
 
-fn decode_request(bytes: Bytes, expected: Option<Expected>) -> Request {
+fn decode_request(bytes: Bytes, expected: Expected) -> Request {
     let (request, named) = Request::decode(bytes).unwrap();
     assert_eq!(named, expected);
     request

@@ -16,7 +16,6 @@ use super::administration::Administration;
 use super::{Application, Caller, URGENT_BYTES_MAX};
 use crate::client::Consistency;
 use crate::client::admin::messages::{self, AdminRequest, MemberList};
-use crate::client::feed::streams::Filter;
 use crate::client::polls::POLL_WAIT;
 use crate::client::protocol::{self, Code, Failure, OpenedSession, Reply, Request};
 use crate::engine::status::Availability;
@@ -114,8 +113,8 @@ impl Responder {
         position: &mut Option<u64>,
     ) -> Result<Bytes, Failure> {
         let node = &*self.node;
-        if let Some(expected) = caller.expected.filter(|it| !it.accepts(node.read_token().instance)) {
-            Box::pin(node.check_lineage(expected)).await?;
+        if !caller.expected.accepts(node.read_token().instance) {
+            Box::pin(node.check_lineage(caller.expected)).await?;
         }
         caller.require(request.access())?;
         match request {
@@ -150,7 +149,7 @@ impl Responder {
                 *position = Some(seen.applied);
                 seen.answer
             }
-            Request::Poll { cursor, filter, log, wait } => {
+            Request::Poll { cursor, keys, log, wait } => {
                 self.application()?;
                 // A node that is cut off would leave its subscribers waiting while the others commit. One
                 // that has stopped still delivers what it has applied.
@@ -160,9 +159,8 @@ impl Responder {
                 if !log.is_related(node.read_token()) {
                     return Err(ReadError::ForeignToken.into());
                 }
-                let has_keys = matches!(filter, Filter::Many(_));
-                let page = Box::pin(node.feed().poll(cursor, &filter.into_set(), wait.min(POLL_WAIT))).await;
-                Ok(protocol::encode_page(page.ok_or(ReadError::Stopped)?, cursor, has_keys))
+                let page = Box::pin(node.feed().poll(cursor, &keys, wait.min(POLL_WAIT))).await;
+                Ok(protocol::encode_page(page.ok_or(ReadError::Stopped)?))
             }
         }
     }

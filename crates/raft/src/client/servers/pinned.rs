@@ -3,8 +3,7 @@
 //!
 //! A request is eight bytes of `0xff`, the expected instances, and the protocol's own request. A reply is a
 //! kind, the server's instance, and the protocol's own reply or a reason. From another cluster, that is a
-//! byte which says whether the server's process has formed it. Release 0.1.2 rejects such a request, and gets
-//! the bare one.
+//! byte which says whether the server's process has formed it. The servers send each other bare requests.
 
 #[cfg(test)]
 mod frozen;
@@ -19,8 +18,7 @@ use quorate_transport::{Body, CallError, Message, Status, StatusCode};
 use tokio::time::Instant;
 
 use super::Servers;
-use super::search::{RESOLVE_MAX, resolve};
-use crate::client::exchange::other_cluster;
+use crate::client::exchange::{UPGRADE_STEP, other_cluster};
 use crate::client::protocol::{Code, Expected, Failure};
 use crate::node::driver::Request;
 use crate::node::{AnyNode, Node};
@@ -53,48 +51,26 @@ impl Servers {
     pub async fn call_pinned(
         &self,
         node: NodeId,
-        message: Message,
+        mut message: Message,
         owns_address: bool,
     ) -> Result<Bytes, CallError> {
-        if let Some(expected) = self.pin.expected_of(node, self.may_follow(node)) {
-            let mut wrapped = message.clone();
-            wrapped.body = wrap_request(expected, wrapped.body.into_bytes());
-            match self.transport.call(node, wrapped).await {
-                Err(CallError::Remote(status)) if status.code() == StatusCode::Rejected => {
-                    if expected.current.is_some() && self.has_seed_changed().await {
-                        self.leave(node, owns_address);
-                        let text = format!(
-                            "node {node} runs release 0.1.2, and the seed has changed, so it may be another cluster's"
-                        );
-                        return Err(CallError::Remote(Status::new(StatusCode::Rejected, text)));
-                    }
-                }
-                // Only a server of this cluster gets as far as to fail.
-                Err(CallError::Remote(status)) if status.code() == StatusCode::Failed => {
-                    self.met_possible_member();
-                    if let Some(foreign) = &mut self.lock().foreign {
-                        foreign.clear();
-                    }
-                    return Err(CallError::Remote(status));
-                }
-                reply => {
-                    return self.verify(node, &reply?, expected, owns_address).map_err(CallError::Remote);
-                }
+        let expected = self.pin.expected(self.may_follow(node));
+        message.body = wrap_request(expected, message.body.into_bytes());
+        match self.transport.call(node, message).await {
+            Err(CallError::Remote(status)) if status.code() == StatusCode::Rejected => {
+                let text = format!("{}; {UPGRADE_STEP}", status.text());
+                Err(CallError::Remote(Status::new(StatusCode::Rejected, text)))
             }
+            // Only a server of this cluster gets as far as to fail.
+            Err(CallError::Remote(status)) if status.code() == StatusCode::Failed => {
+                self.met_possible_member();
+                if let Some(foreign) = &mut self.lock().foreign {
+                    foreign.clear();
+                }
+                Err(CallError::Remote(status))
+            }
+            reply => self.verify(node, &reply?, expected, owns_address).map_err(CallError::Remote),
         }
-        let reply = self.transport.call(node, message).await;
-        self.pin.set_old(node, reply.is_ok());
-        reply
-    }
-
-    /// Whether the servers may have moved since the last search. A recent one counts as current, because some
-    /// name servers vary their answers.
-    async fn has_seed_changed(&self) -> bool {
-        if self.lock().chosen.is_some_and(|at| at.elapsed() < FRESH_FOR) {
-            return false;
-        }
-        let (addresses, failure) = resolve(&*self.transport, &self.seeds, RESOLVE_MAX).await;
-        failure.is_none() && !addresses.is_empty() && self.lock().resolved != addresses
     }
 
     fn leave(&self, node: NodeId, owns_address: bool) {
@@ -187,7 +163,7 @@ impl<S: StateMachine> Node<S> {
             Err(Failure { code: Code::Successor, text }) => (SUCCESSOR, text.into()),
             Err(failure) => (REJECTED, failure.text.into()),
             Ok(()) => match answer(request).await {
-                // This status would make the client repeat the request unchecked.
+                // A client takes this status for a server that cannot read the envelope.
                 Err(status) if status.code() == StatusCode::Rejected => {
                     (REJECTED, status.text().to_owned().into())
                 }
@@ -250,7 +226,6 @@ fn unwrap_reply(bytes: &Bytes) -> Option<(u8, Option<Instance>, Bytes)> {
 
 /// Longer than a usual DNS cache lasts.
 const REPLACED_AFTER: Duration = Duration::from_secs(60);
-const FRESH_FOR: Duration = Duration::from_secs(2);
 /// Neither a format version nor a length, so no bare request starts with it.
 const MARK: [u8; 8] = [0xff; 8];
 const DONE: u8 = 0;

@@ -64,7 +64,7 @@ pub(super) fn start(transport: &dyn Transport, count: usize, next: Option<usize>
 }
 
 /// The seeds' distinct addresses, in order.
-pub(super) async fn resolve(
+async fn resolve(
     transport: &dyn Transport,
     seeds: &[String],
     limit: Duration,
@@ -131,5 +131,5 @@ pub(super) fn unshare(error: Arc<AddressError>) -> AddressError {
 }
 
 /// How long the names may take to resolve while there is an earlier answer.
-pub(super) const RESOLVE_MAX: Duration = Duration::from_millis(500);
+const RESOLVE_MAX: Duration = Duration::from_millis(500);
 const STAGGER: Duration = Duration::from_millis(250);

@@ -1,6 +1,6 @@
 //! How the number of replicas follows the `size` of a `quorate::Cluster`.
 //!
-//! These rules read fields that release 0.1.4 drops, so `apply` must not call them.
+//! These rules read fields that an older snapshot may lack, so `apply` must not call them.
 
 use super::{Health, Member, Metadata};
 

@@ -143,7 +143,7 @@ impl<S: Shard> Range<S> {
         Ok(())
     }
 
-    /// The commands of release 0.1.1 have no sessions.
+    /// The commands of the example store have no sessions.
     fn is_unused(&self) -> bool {
         self.epoch == 0
             && self.contents.sessions.clock() == 0

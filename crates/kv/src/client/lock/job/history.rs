@@ -17,7 +17,7 @@ use crate::{Error, Kv};
 pub struct History {
     /// The number of the last successful run, or 0.
     pub succeeded_run: u64,
-    /// When that run began, by the wall clock of its process. Release 0.1.5 does not record it.
+    /// When that run began, by the wall clock of its process. An older record lacks it.
     pub began: Option<SystemTime>,
     /// The last failure of the run after it.
     pub failure: Option<FailedRun>,

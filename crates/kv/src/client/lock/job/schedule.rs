@@ -5,12 +5,12 @@
 //! | `runs` | the number of the last successful run, in decimal |
 //! | `last` | that run's [`Record`], with its times on the store's replicated clock |
 //! | `failed` | the next run's last [failure](FailedRun), until that run succeeds |
-//! | `timer` | nothing, on a lease that ends when the next run is due. Release 0.1.4 has only this key and `runs`. |
+//! | `timer` | nothing, on a lease that ends when the next run is due. It stands in for a missing `last`. |
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use quorate_raft::client::{ClientError, Consistency};
+use quorate_raft::client::Consistency;
 use tokio::time::Instant;
 
 use super::{FailedRun, Job, LEASE_MIN, Success, key};
@@ -50,7 +50,7 @@ pub(super) struct Record {
     began: Duration,
     ended: Duration,
     /// `began` on the wall clock, since the Unix epoch. The store's clock stands still during an outage, so it
-    /// cannot tell a run's age. Release 0.1.5 does not record it.
+    /// cannot tell a run's age. An older record lacks it.
     began_on_wall_clock: Option<Duration>,
 }
 
@@ -58,12 +58,8 @@ impl Schedule<'_> {
     pub(super) async fn load(&self) -> Result<NextRun, Error> {
         let number = through_outages(|| last_number(self.kv, &self.job.name)).await?;
         let stored = through_outages(|| self.kv.get(self.job.key("last"))).await?;
-        let Some(now) = through_outages(|| clock(self.kv)).await? else {
-            // Without the store's clock, this origin leaves room for any interval.
-            let record = self.record_from_timer(number, self.interval).await?;
-            return Ok(self.next_run(record, self.interval));
-        };
-        // A record with another number is out of date: release 0.1.4 has run the job since then.
+        let now = through_outages(|| clock(self.kv)).await?;
+        // Older data can have a record with another number, which is out of date.
         let stored = stored.and_then(|entry| Record::parse(&entry.value));
         if let Some(record) = stored.filter(|record| record.number == number) {
             return Ok(self.next_run(record, now));
@@ -105,10 +101,8 @@ impl Schedule<'_> {
     async fn try_save(&self, run: EndedRun) -> Result<bool, Error> {
         let runs = Op::put(self.job.key("runs"), run.number.to_string());
         let failed = Op::delete(self.job.key("failed").as_str());
-        let mut txn = Txn::new().when(self.lock.is_held()).then(runs).then(failed);
-        if let Some(now) = clock(self.kv).await? {
-            txn = txn.then(Op::put(self.job.key("last"), self.record_of(run, now).to_string()));
-        }
+        let last = Op::put(self.job.key("last"), self.record_of(run, clock(self.kv).await?).to_string());
+        let txn = Txn::new().when(self.lock.is_held()).then(runs).then(failed).then(last);
         let remaining = self.interval.saturating_sub(run.began.elapsed());
         let timer = if remaining.is_zero() {
             Op::delete(self.job.key("timer").as_str())
@@ -139,8 +133,7 @@ impl Schedule<'_> {
         }
     }
 
-    /// A record whose next run is due when the timer ends, for a job that is new or was last run by release
-    /// 0.1.4.
+    /// A record whose next run is due when the timer ends, for a job that is new or has no current record.
     async fn record_from_timer(&self, number: u64, now: Duration) -> Result<Record, Error> {
         let timer = through_outages(|| self.kv.get(self.job.key("timer"))).await?;
         let mut remaining = Duration::ZERO;
@@ -207,15 +200,13 @@ impl fmt::Display for Record {
     }
 }
 
-/// Reads the store's replicated clock. A server of release 0.1.4 does not tell it.
-async fn clock(kv: &Kv) -> Result<Option<Duration>, Error> {
+/// Reads the store's replicated clock.
+async fn clock(kv: &Kv) -> Result<Duration, Error> {
     // The clock moves only with commands.
     kv.propose(Command::Tick).await?;
-    match kv.query(Consistency::Linearizable, Query::Clock).await {
-        Ok(Reply::Clock(now)) => Ok(Some(now)),
-        Ok(other) => Err(unexpected(&other)),
-        Err(Error::Client(ClientError::Codec(_))) => Ok(None),
-        Err(error) => Err(error),
+    match kv.query(Consistency::Linearizable, Query::Clock).await? {
+        Reply::Clock(now) => Ok(now),
+        other => Err(unexpected(&other)),
     }
 }
 

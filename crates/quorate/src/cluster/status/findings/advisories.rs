@@ -23,7 +23,6 @@ pub(super) fn of(assessment: &Assessment<'_>) -> Vec<Draft> {
     }
     drafts.extend(assessment.nodes.iter().flat_map(|node| failing_jobs(assessment, node)));
     drafts.extend(slow_network(assessment));
-    drafts.extend(earlier_release(assessment));
     if let Some(values) = differences(assessment, |node| Some(node.report?.size)) {
         let next_step = "Restart the nodes with the same `size`, one at a time.";
         drafts.push(Draft::warning(Cause::SizeDiffers, format!("`size` is {values}"), next_step));
@@ -133,18 +132,6 @@ fn slow_network(assessment: &Assessment<'_>) -> Option<Draft> {
     let next_step =
         "Check the network and the hosts' load. If that delay is usual, raise `round_trip` on all nodes.";
     Some(Draft::warning(Cause::SlowNetwork, summary, next_step).on(ids))
-}
-
-fn earlier_release(assessment: &Assessment<'_>) -> Option<Draft> {
-    let ids =
-        Vec::from_iter(assessment.nodes.iter().filter(|it| it.state == NodeState::Unknown).map(|it| it.id));
-    (!ids.is_empty()).then(|| {
-        let summary =
-            format!("release 0.1.4 or earlier runs on {}, and cannot report", name_nodes(assessment, &ids));
-        let next_step =
-            "Finish the upgrade. Until then, `quorate-admin health` asks the services on those nodes.";
-        Draft::warning(Cause::EarlierRelease, summary, next_step).on(ids)
-    })
 }
 
 /// Such as `1 on node a:1, and 3 on nodes b:1 and c:1`, if the nodes have different values.

@@ -267,7 +267,7 @@ fn conflicting_types(assessment: &Assessment<'_>, service: &Service<'_>) -> Opti
 
 fn resizing(assessment: &Assessment<'_>, service: &Service<'_>) -> Option<Draft> {
     // A member that is down or behind is the cause of the change, or holds it up.
-    let has_failed = |id: u64| assessment.node(id).state != NodeState::Unknown && !service.is_healthy_on(id);
+    let has_failed = |id: u64| !service.is_healthy_on(id);
     if !service.serves || service.members.iter().any(|member| has_failed(member.id)) {
         return None;
     }

@@ -1,4 +1,4 @@
-//! The administrative requests and answers as release 0.1.3 sends them. `frozen.txt` has the escaped bytes of
+//! The administrative requests and answers as the previous release sends them. `frozen.txt` has the escaped bytes of
 //! one on each line.
 
 use quorate_core::NodeId;

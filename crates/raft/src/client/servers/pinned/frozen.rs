@@ -1,4 +1,4 @@
-//! The bytes that release 0.1.3 puts around a call that names its cluster. A change needs a new format
+//! The bytes that the previous release puts around a call that names its cluster. A change needs a new format
 //! version.
 
 use bytes::Bytes;
