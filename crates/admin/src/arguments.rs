@@ -73,11 +73,6 @@ fn service(text: &str) -> Result<String, &'static str> {
     is_valid.then(|| name.to_owned()).ok_or("a service's name has only ASCII letters, digits, - and _")
 }
 
-/// The group that `quorate::Cluster` gives a service.
-pub(crate) fn group_of(service: &str) -> u64 {
-    NodeId::from_name(service).get()
-}
-
 #[cfg(feature = "tls")]
 #[derive(Args)]
 #[command(next_help_heading = "TLS")]

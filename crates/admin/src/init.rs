@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use quorate_raft::client::operator::init_with_progress;
+use quorate_driver::init::init_with_progress;
 use serde_json::json;
 
 use crate::Failure;

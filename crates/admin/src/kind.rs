@@ -1,5 +1,7 @@
 //! The kinds of service of a `quorate::Cluster`, as far as their administration differs.
 
+use quorate_operator::layout::{LEADERLESS_KIND, SHARDED_KIND};
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// One Raft group, whatever its state machine.
@@ -13,8 +15,8 @@ impl Kind {
     /// group.
     pub(crate) fn named(name: &str) -> Self {
         match name {
-            "sharded" => Self::Sharded,
-            "quorum" => Self::Leaderless,
+            SHARDED_KIND => Self::Sharded,
+            LEADERLESS_KIND => Self::Leaderless,
             _ => Self::Group,
         }
     }

@@ -15,11 +15,11 @@ use futures_util::future::join_all;
 use quorate::cluster::{Backups, Cluster, Config, Job, TestCluster};
 use quorate::core::{ClusterId, NodeId};
 use quorate::kv::Member;
-use quorate::raft::client::operator::PROTOCOL;
 use quorate::replication::quorum::Keyspace;
 use quorate::transport::{
     Body, Handler, Incoming, MemoryNetwork, NodeIdentity, Status, StatusCode, Transport,
 };
+use quorate_operator::protocol::PROTOCOL;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 

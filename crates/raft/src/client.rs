@@ -15,8 +15,7 @@ mod exchange;
 pub(crate) mod feed;
 mod link;
 mod local;
-#[doc(hidden)]
-pub mod operator;
+mod measures;
 mod polls;
 mod protocol;
 mod server;
@@ -58,6 +57,8 @@ use crate::types::entry::Index;
 use crate::types::read_token::ReadToken;
 use crate::types::state_machine::{Command, DiskStateMachine, OnDisk, QueryContext, StateMachine};
 use crate::types::typed;
+#[doc(hidden)]
+pub use measures::Measures;
 
 /// The queries that a state machine answers for clients. If it has none, use `()` for both types.
 ///

@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod frozen;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::state::metadata::{Metadata, Replicas, Restore, recovery};
+use crate::state::metadata::{Replicas, Restore, recovery};
 use crate::state::range::{Assumption, Handover, Page, RestoreStep, Ticket};
 use crate::types::codec::{cause, decode, encode};
 

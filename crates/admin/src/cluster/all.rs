@@ -8,7 +8,8 @@ use std::time::SystemTime;
 
 use futures_util::future::join_all;
 use quorate_core::internal::fs::{private_directory, rename_durably, sync_name};
-use quorate_raft::client::operator::manifest::{Manifest, ManifestEntry};
+use quorate_operator::layout::BACKUP_FILE;
+use quorate_operator::manifest::{Manifest, ManifestEntry};
 use serde_json::{Value, json};
 
 use super::nodes::{Node, Nodes, Service};
@@ -126,7 +127,7 @@ async fn backup(nodes: &Nodes<'_>, folder: &Path, without_history: bool) -> Resu
     draft.write(&manifest)?;
     let mut failures = Vec::new();
     for (service, entry) in required.iter().zip(&mut manifest.services) {
-        let name = format!("{}.backup", service.name);
+        let name = format!("{}{BACKUP_FILE}", service.name);
         if Path::new(&name).file_name().is_none_or(|file| *file != *name) {
             return Err(
                 format!("no backup was made: a node gives `{}` as a service's name", service.name).into()

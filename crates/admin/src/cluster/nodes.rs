@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use quorate_operator::protocol::{self, Description, Request, ServiceDescription, StopVerdict};
 use quorate_raft::client::ClientError;
-use quorate_raft::client::operator::{self, Description, Request, ServiceDescription, StopVerdict};
 use quorate_raft::handle::UnsafeToStop;
 use quorate_raft::{NodeId, Seed};
 use quorate_transport::error::{AddressError, Refusal};
@@ -212,9 +212,9 @@ pub(super) async fn call<T: DeserializeOwned>(
     request: &Request,
     limit: Duration,
 ) -> Result<T, CallError> {
-    let body = operator::encode(request).map_err(CallError::Remote)?;
-    let message = Message::new(operator::PROTOCOL, body).within(limit.min(WAIT_MAX));
-    operator::decode(&connection.transport.call(node, message).await?).map_err(CallError::Remote)
+    let body = protocol::encode(request).map_err(CallError::Remote)?;
+    let message = Message::new(protocol::PROTOCOL, body).within(limit.min(WAIT_MAX));
+    protocol::decode(&connection.transport.call(node, message).await?).map_err(CallError::Remote)
 }
 
 /// Tells a refusal from a failure that may pass. `node` is the one that had to answer.

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
+use quorate_operator::protocol::{Reclaimed, Request};
+use quorate_operator::status::{ClusterStatus, ServiceStatus};
 use quorate_raft::NodeId;
 use quorate_raft::client::ClientError;
-use quorate_raft::client::operator::status::{ClusterStatus, ServiceStatus};
-use quorate_raft::client::operator::{Reclaimed, Request};
 use quorate_transport::CallError;
 use serde_json::json;
 use tokio::time::{sleep, timeout_at};

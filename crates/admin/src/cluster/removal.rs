@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
+use quorate_operator::protocol::{Removal, Request};
 use quorate_raft::NodeId;
 use quorate_raft::client::ClientError;
-use quorate_raft::client::operator::{Removal, Request};
 use serde_json::json;
 use tokio::time::{sleep, timeout_at};
 

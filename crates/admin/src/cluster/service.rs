@@ -1,10 +1,11 @@
 //! Runs a command on one service, with the client of that service's kind.
 
+use quorate_operator::layout::group_of;
 use quorate_raft::NodeId;
 use quorate_raft::client::ClientError;
 
 use super::nodes::{Nodes, Service};
-use crate::arguments::{Command, group_of};
+use crate::arguments::Command;
 use crate::connect::Connection;
 use crate::kind::Kind;
 use crate::output::Report;

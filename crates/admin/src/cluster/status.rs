@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::future::join_all;
+use quorate_operator::protocol::Request;
+use quorate_operator::status::{ClusterStatus, State};
 use quorate_raft::NodeId;
 use quorate_raft::client::ClientError;
-use quorate_raft::client::operator::Request;
-use quorate_raft::client::operator::status::{ClusterStatus, State};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout_at};
 

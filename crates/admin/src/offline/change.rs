@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use quorate_net::ClusterId;
+use quorate_operator::layout::group_of;
 use quorate_raft::error::Outcome;
 use quorate_raft::recovery::offline::{self, Replica, restore_file};
 use quorate_raft::recovery::{RecoveryError, clone_as, force_recover};
@@ -20,7 +21,7 @@ use super::directory::{Findings, RESTORING};
 use super::problem::{Kind, Problem};
 use super::progress::Progress;
 use super::{service, store};
-use crate::arguments::{Arguments, Source, group_of};
+use crate::arguments::{Arguments, Source};
 use crate::output::{Report, printable};
 
 pub(super) fn restore(

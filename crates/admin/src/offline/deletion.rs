@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use quorate_operator::layout::{Marker, belongs_to, group_of};
 use quorate_raft::storage::EntryId;
 use serde_json::json;
 
@@ -11,7 +12,6 @@ use super::change::{Consent, Plan, SHARDED_GROUPS, open};
 use super::directory::{Findings, list};
 use super::problem::{Kind, Problem};
 use super::service;
-use crate::arguments::group_of;
 use crate::kind::Kind as ServiceKind;
 use crate::output::Report;
 
@@ -129,7 +129,7 @@ impl<'a> ServiceData<'a> {
         let group =
             if kind == ServiceKind::Sharded { service::metadata_group(&findings) } else { group_of(name) };
         let mut files = list(&directory)?;
-        files.retain(|file| service::belongs_to(file, name) && !directory.join(file).is_dir());
+        files.retain(|file| belongs_to(file, name) && !directory.join(file).is_dir());
         if !findings.groups.contains_key(&group) && files.is_empty() {
             return Err(refuse(&format!("this node has no data of `{name}`")));
         }
@@ -164,7 +164,8 @@ impl<'a> ServiceData<'a> {
         let effects =
             vec![format!("This copy ends at entry {last}. Writes that only this node has are lost.")];
         let plan = Plan { log: findings.log.clone(), group, node, last, effects, warnings: Vec::new() };
-        let (markers, stores): (Vec<_>, Vec<_>) = files.iter().partition(|file| service::is_marker(file));
+        let (markers, stores): (Vec<_>, Vec<_>) =
+            files.iter().partition(|file| Marker::parse(file).is_some());
         let remove = |file: &String| {
             let path = directory.join(file);
             fs::remove_file(&path).map_err(|error| Kind::Unknown.because(error).at(path.display()))

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use quorate_operator::layout::{LEADERLESS_FILES, LOG_FOLDER, group_of};
 use quorate_raft::Log;
 use quorate_raft::recovery::offline::Replica;
 
@@ -13,7 +14,7 @@ use super::problem::{Kind, Problem};
 use super::progress::Progress;
 use super::service;
 use super::store::{self, Store};
-use crate::arguments::{Source, group_of};
+use crate::arguments::Source;
 use crate::kind::Kind as ServiceKind;
 
 /// What a directory holds. No node can start on it until this is dropped.
@@ -63,7 +64,7 @@ impl Findings {
         if let Some(file) = findings.leaderless.take() {
             let directory =
                 file.path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
-            findings.note_set_aside(directory, &format!("{}.quorum.", file.service))?;
+            findings.note_set_aside(directory, &format!("{}{LEADERLESS_FILES}", file.service))?;
             findings.problems.extend(file.examine(verify).err());
             findings.problems.sort_by_key(|problem| problem.kind);
             findings.leaderless = Some(file);
@@ -237,7 +238,7 @@ impl Findings {
 
 /// The log's directory: `path`, or its subdirectory `log`.
 pub(super) fn log_in(path: &Path) -> Result<PathBuf, Problem> {
-    let nested = path.join("log");
+    let nested = path.join(LOG_FOLDER);
     let has_segments = list(path)?.iter().any(|name| is_segment(name));
     Ok(if !has_segments && nested.is_dir() { nested } else { path.to_owned() })
 }

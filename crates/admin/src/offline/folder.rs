@@ -5,7 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_core::internal::fs::{create_directory_durably, rename_durably};
-use quorate_raft::client::operator::manifest::Manifest;
+use quorate_operator::layout::{BACKUP_FILE, RESTORE_FOLDER};
+use quorate_operator::manifest::Manifest;
 use serde_json::{Value, json};
 
 use super::backup::AnyBackup;
@@ -37,7 +38,7 @@ pub(super) fn is_backup(path: &Path) -> bool {
     let Ok(names) = list(path) else { return false };
     let is_of_node =
         |name: &String| ["log", "lock", "store"].contains(&name.as_str()) || name.ends_with(".segment");
-    names.iter().any(|name| name.ends_with(EXTENSION) || name == Manifest::FILE)
+    names.iter().any(|name| name.ends_with(BACKUP_FILE) || name == Manifest::FILE)
         && !names.iter().any(is_of_node)
 }
 
@@ -107,7 +108,8 @@ fn read(folder: &Path) -> Result<Folder, Problem> {
     names.sort();
     let real = folder.canonicalize().map_err(|error| Problem::io(folder, &error))?;
     let manifest = manifest::read(folder)?;
-    let bytes_of = |service: &str| Some(folder.join(format!("{service}{EXTENSION}")).metadata().ok()?.len());
+    let bytes_of =
+        |service: &str| Some(folder.join(format!("{service}{BACKUP_FILE}")).metadata().ok()?.len());
     let checked = manifest.as_ref().map_or(Ok(()), |manifest| manifest.check(bytes_of));
     if real.extension().is_some_and(|extension| extension == "partial") {
         let cause = checked.err().unwrap_or("this backup has not finished, so it may lack a service".into());
@@ -117,7 +119,7 @@ fn read(folder: &Path) -> Result<Folder, Problem> {
         .map_err(|cause| Kind::Damaged.because(cause).at(folder.display()).remedy(manifest::OTHER_COPY))?;
     let mut entries = Vec::new();
     for name in &names {
-        let Some(service) = name.strip_suffix(EXTENSION) else { continue };
+        let Some(service) = name.strip_suffix(BACKUP_FILE) else { continue };
         let path = folder.join(name);
         let backup = AnyBackup::verify(&path)?;
         backup.require_service(service).map_err(|problem| problem.at(path.display()))?;
@@ -175,7 +177,7 @@ fn copy(entries: &[Entry], directory: &Path, progress: &Progress) -> io::Result<
         let mut file = options
             .write(true)
             .create_new(true)
-            .open(partial.join(format!("{}{EXTENSION}", entry.service)))?;
+            .open(partial.join(format!("{}{BACKUP_FILE}", entry.service)))?;
         let original = File::open(&entry.path)?;
         // In pieces, so that the progress moves.
         while let copied @ 1.. = io::copy(&mut io::Read::take(&original, PIECE_BYTES), &mut file)? {
@@ -184,7 +186,7 @@ fn copy(entries: &[Entry], directory: &Path, progress: &Progress) -> io::Result<
         file.sync_all()?;
     }
     sync_directory(&partial)?;
-    rename_durably(&partial, &directory.join(STAGED))
+    rename_durably(&partial, &directory.join(RESTORE_FOLDER))
 }
 
 fn sync_directory(path: &Path) -> io::Result<()> {
@@ -204,8 +206,5 @@ fn objects(entries: &[Entry]) -> Value {
 const NO_MANIFEST: &str = "the folder has no manifest, so check that the table lists each service";
 const OTHER_BACKUP: &str =
     "use another backup; to use these files, copy them into a new folder without manifest.json";
-const EXTENSION: &str = ".backup";
-/// Where a node looks for backups.
-const STAGED: &str = "restore";
 const PIECE_BYTES: u64 = 16 << 20;
 const PARTIAL: &str = "restore.partial";

@@ -2,8 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_operator::layout::LEADERLESS_FILE;
+
 use super::problem::{Kind, Problem};
-use super::service::{self, LEADERLESS_FILE};
+use super::service;
 use crate::kind::Kind as ServiceKind;
 
 pub(super) struct LeaderlessFile {

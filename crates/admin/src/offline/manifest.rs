@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::{fs, io};
 
-use quorate_raft::client::operator::manifest::Manifest;
+use quorate_operator::manifest::Manifest;
 
 use super::problem::{Kind, Problem};
 

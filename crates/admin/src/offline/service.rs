@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use quorate_operator::layout::{self, LEADERLESS_FILE, LOG_FOLDER, SHARDED_METADATA_GROUP, group_of};
+
 use super::directory::{Findings, list};
 use super::problem::Problem;
-use crate::arguments::group_of;
 use crate::kind::Kind;
 
 /// The file `NAME.KIND.joined` or `NAME.pending`.
@@ -21,15 +22,10 @@ pub(super) fn markers(log: &Path) -> Vec<Marker> {
     let mut files = node_directory(log).and_then(|directory| list(&directory).ok()).unwrap_or_default();
     files.sort();
     let parse = |file: &String| {
-        let (service, rest) = file.split_once('.')?;
-        is_marker(file)
-            .then(|| Marker { service: service.to_owned(), kind: rest.strip_suffix(JOINED).map(Kind::named) })
+        let marker = layout::Marker::parse(file)?;
+        Some(Marker { service: marker.service.to_owned(), kind: marker.kind.map(Kind::named) })
     };
     files.iter().filter_map(parse).collect()
-}
-
-pub(super) fn is_marker(file: &str) -> bool {
-    file.ends_with(JOINED) || file.ends_with(PENDING)
 }
 
 /// The kind of a service. Without a marker that says more, it counts as one Raft group.
@@ -55,7 +51,7 @@ pub(super) fn names(findings: &Findings) -> BTreeMap<u64, String> {
 
 /// The first group of the node's sharded service. A node without a vote in any range does not record it.
 pub(super) fn metadata_group(findings: &Findings) -> u64 {
-    findings.sharded_metadata().unwrap_or(DEFAULT_METADATA_GROUP)
+    findings.sharded_metadata().unwrap_or(SHARDED_METADATA_GROUP)
 }
 
 /// A clause that lists the services, for the refusal of a name or group. It is empty if there are none.
@@ -68,25 +64,12 @@ pub(super) fn listing(log: &Path) -> String {
 /// Leaves the marker that names a restored service. The node replaces it when it starts the service.
 pub(super) fn mark_restored(log: &Path, service: &str) -> Result<(), Problem> {
     let Some(directory) = node_directory(log) else { return Ok(()) };
-    let marker = directory.join(format!("{service}{PENDING}"));
+    let marker = directory.join(layout::Marker { service, kind: None }.file_name());
     fs::write(&marker, "").map_err(|error| Problem::io(&marker, &error))
-}
-
-/// The same files as `Cluster::delete_service` deletes.
-pub(super) fn belongs_to(file: &str, service: &str) -> bool {
-    let Some(rest) = file.strip_prefix(service).filter(|rest| rest.starts_with('.')) else { return false };
-    rest.starts_with(".redb") || rest.starts_with(".quorum.") || rest.ends_with(JOINED) || rest == PENDING
 }
 
 /// A node keeps its log in the folder `log`, and its services' files beside that.
 pub(super) fn node_directory(log: &Path) -> Option<PathBuf> {
-    let log = std::path::absolute(log).ok().filter(|log| log.ends_with("log"))?;
+    let log = std::path::absolute(log).ok().filter(|log| log.ends_with(LOG_FOLDER))?;
     log.parent().map(Path::to_owned)
 }
-
-/// What follows a leaderless store's name in the name of its file.
-pub(super) const LEADERLESS_FILE: &str = ".quorum.redb";
-const JOINED: &str = ".joined";
-const PENDING: &str = ".pending";
-/// The default of quorate-sharded's `first_group`.
-const DEFAULT_METADATA_GROUP: u64 = 1 << 48;

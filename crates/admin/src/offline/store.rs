@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_operator::layout::{KV_FILE, LOG_FOLDER, group_of};
 use quorate_raft::error::Misconfiguration;
 use quorate_raft::recovery::offline::Replica;
 use quorate_raft::state_machine::Checkpoint;
 
 use super::problem::{Kind, Problem};
-use crate::arguments::group_of;
 
 pub(super) struct Store {
     pub(super) path: PathBuf,
@@ -42,10 +42,10 @@ pub(super) fn name(log: &Path, group: u64) -> String {
     let files = folders(log).filter_map(|folder| folder.join(".").read_dir().ok()).flatten();
     let mut names = files.filter_map(|file| file.ok()?.file_name().into_string().ok());
     let service = names.find_map(|name| {
-        let service = name.trim_end_matches(".marker").strip_suffix(".redb")?;
+        let service = name.trim_end_matches(".marker").strip_suffix(KV_FILE)?;
         (group_of(service) == group).then(|| service.to_owned())
     });
-    format!("{}.redb", service.as_deref().unwrap_or("store"))
+    format!("{}{KV_FILE}", service.as_deref().unwrap_or("store"))
 }
 
 /// Whether a store has left its marker where [`find`] looks. An empty marker proves nothing.
@@ -61,7 +61,7 @@ pub(super) fn find(log: &Path, name: &str) -> Option<PathBuf> {
 /// The log's directory, and the one above if it is named `log`. They need not exist.
 fn folders(log: &Path) -> impl Iterator<Item = PathBuf> {
     let named = [Some(log.to_owned()), log.canonicalize().ok()].into_iter().flatten();
-    let above = named.filter(|log| log.ends_with("log")).map(|log| log.with_file_name(""));
+    let above = named.filter(|log| log.ends_with(LOG_FOLDER)).map(|log| log.with_file_name(""));
     [log.to_owned()].into_iter().chain(above)
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quorate_core::{Checkable, ClusterId, InvalidConfig, NodeId};
 use quorate_net::tls::{Access, Secret};
+use quorate_operator::layout;
 use quorate_raft::Seed;
 use quorate_raft::seed::Autopilot;
 
@@ -333,18 +334,11 @@ pub(super) fn port(field: &'static str, address: &str) -> Result<u16, InvalidCon
     }
 }
 
-/// A service's Raft group. `quorate-admin --service` derives the same. It has 48 bits, so it is below a
-/// sharded service's groups.
+/// A service's Raft group, if its name is valid.
 pub(super) fn group_of(service: &str) -> Result<u64, InvalidConfig> {
-    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
-    let is_valid = (1..=64).contains(&service.len()) && service.bytes().all(is_allowed);
-    InvalidConfig::require(
-        is_valid,
-        "service",
-        service,
-        "1 to 64 lower-case ASCII letters, digits, - and _",
-    )?;
-    Ok(NodeId::from_name(service).get())
+    let allowed = "1 to 64 lower-case ASCII letters, digits, - and _";
+    InvalidConfig::require(layout::is_service_name(service), "service", service, allowed)?;
+    Ok(layout::group_of(service))
 }
 
 /// The longest round trip that Raft's default timeouts suit.

@@ -1,7 +1,4 @@
 //! A node's directory: its log, its ID, and the files of its services.
-//!
-//! The empty file `NAME.KIND.joined` records that a service has had data here. It outlasts the loss of that
-//! data. Until then, `NAME.pending` records that the service was new, and not in doubt, at its first start.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -11,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 
 use quorate_core::internal::fs::rename_durably;
 use quorate_core::{ClusterId, NodeId};
+use quorate_operator::layout::{self, LOG_FOLDER, SHARDED_METADATA_GROUP};
 use quorate_raft::Log;
 use quorate_raft::recovery::offline::Replica;
 
@@ -42,7 +40,7 @@ impl Marker {
 
 impl Directory {
     pub(super) fn open(path: PathBuf, cluster: ClusterId, node: Option<NodeId>) -> Result<Self, BoxError> {
-        let log = Log::open_healing(path.join("log")).and_then(Log::with_growing_segments);
+        let log = Log::open_healing(path.join(LOG_FOLDER)).and_then(Log::with_growing_segments);
         let log = log.map_err(|error| match markers(&path).as_deref() {
             Ok([only]) if !only.kind().uses_log && error.is_corruption() => {
                 format!("{error} (the leaderless store does not use the folder `log`, so delete only that)")
@@ -54,8 +52,11 @@ impl Directory {
         for group in log.groups() {
             // The ranges of a sharded service are not read, because there can be thousands. A group that was
             // not read counts as having data. If it is damaged, it reports that at its start, or heals.
-            let replica =
-                if group <= SHARDED_METADATA { Replica::read(log.group(group), false).ok() } else { None };
+            let replica = if group <= SHARDED_METADATA_GROUP {
+                Replica::read(log.group(group), false).ok()
+            } else {
+                None
+            };
             if replica.as_ref().and_then(|replica| replica.name).is_some_and(|name| name != cluster) {
                 return Err("its data belongs to a cluster with another name, and was not changed; use that name or an \
                             empty directory, or rename a copy with `quorate-admin clone`"
@@ -94,19 +95,22 @@ impl Directory {
     }
 
     pub(super) fn is_pending(&self, service: &str) -> bool {
-        self.path.join(format!("{service}{PENDING}")).exists()
+        self.marker_path(service, None).exists()
     }
 
     pub(super) fn set_pending(&self, service: &str) -> io::Result<()> {
-        fs::write(self.path.join(format!("{service}{PENDING}")), "")
+        fs::write(self.marker_path(service, None), "")
     }
 
     /// Records that a service has data. That also confirms the node's ID.
     pub(super) fn mark(&self, service: &str, kind: Kind) -> io::Result<()> {
-        let joined = self.path.join(format!("{service}.{}{JOINED}", kind.name));
-        fs::rename(self.path.join(format!("{service}{PENDING}")), &joined)
-            .or_else(|_| fs::write(joined, ""))?;
+        let joined = self.marker_path(service, Some(kind.name));
+        fs::rename(self.marker_path(service, None), &joined).or_else(|_| fs::write(joined, ""))?;
         if self.path.join(ID_FILE).exists() { Ok(()) } else { write_id(&self.path, self.node) }
+    }
+
+    fn marker_path(&self, service: &str, kind: Option<&str>) -> PathBuf {
+        self.path.join(layout::Marker { service, kind }.file_name())
     }
 
     /// Whether a recovery or restore has made this node the group's only voter, and no other node has got a
@@ -127,15 +131,7 @@ impl Directory {
         if self.groups_with_data().contains(&group) {
             self.deleted.lock().unwrap_or_else(PoisonError::into_inner).insert(service.to_owned());
         }
-        let is_own = |name: &String| {
-            let rest = name.strip_prefix(service).filter(|rest| rest.starts_with('.'));
-            rest.is_some_and(|rest| {
-                rest.starts_with(".redb")
-                    || rest.starts_with(".quorum.")
-                    || rest.ends_with(JOINED)
-                    || rest == PENDING
-            })
-        };
+        let is_own = |name: &String| layout::belongs_to(name, service);
         let files = names(&self.path)?.into_iter().filter(is_own).map(|name| self.path.join(name));
         for file in files.filter(|file| !file.is_dir()) {
             fs::remove_file(file)?;
@@ -191,8 +187,8 @@ fn has_data_outside_log(path: &Path) -> io::Result<bool> {
 
 fn markers(path: &Path) -> io::Result<Vec<Marker>> {
     let parse = |name: &String| {
-        let (service, kind) = name.strip_suffix(JOINED)?.split_once('.')?;
-        group_of(service).is_ok().then(|| Marker { service: service.to_owned(), kind_name: kind.to_owned() })
+        let marker = layout::Marker::parse(name)?;
+        Some(Marker { service: marker.service.to_owned(), kind_name: marker.kind?.to_owned() })
     };
     Ok(names(path)?.iter().filter_map(parse).collect())
 }
@@ -219,8 +215,5 @@ pub(super) fn write_id(directory: &Path, node: NodeId) -> io::Result<()> {
     rename_durably(&partial, &directory.join(ID_FILE))
 }
 
-const JOINED: &str = ".joined";
-const PENDING: &str = ".pending";
-const SHARDED_METADATA: u64 = 1 << 48;
 const ID_FILE: &str = "node-id";
 const ID_HEADER: &str = "quorate node 1\n";

@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_core::NodeId;
 use quorate_driver::drain::OpenCalls;
-use quorate_raft::client::operator::report::TypeNames;
+use quorate_operator::report::TypeNames;
 use quorate_raft::error::AdminError;
 use quorate_raft::members::Members;
 use quorate_raft::{Node, StateMachine};

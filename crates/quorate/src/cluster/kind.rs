@@ -1,5 +1,7 @@
 //! What a directory must know about each kind of service, even in a build that lacks the kind's feature.
 
+use quorate_operator::layout::{LEADERLESS_KIND, SHARDED_KIND};
+
 /// How a kind of service keeps its data.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct Kind {
@@ -28,9 +30,9 @@ impl Kind {
     pub(super) const RAFT: Self = Self::one_group("raft");
     pub(super) const DISCOVERY: Self = Self::one_group("discovery");
     pub(super) const SHARDED: Self =
-        Self { name: "sharded", uses_log: true, has_many_groups: true, naming: Naming::Label };
+        Self { name: SHARDED_KIND, uses_log: true, has_many_groups: true, naming: Naming::Label };
     pub(super) const QUORUM: Self =
-        Self { name: "quorum", uses_log: false, has_many_groups: false, naming: Naming::Files };
+        Self { name: LEADERLESS_KIND, uses_log: false, has_many_groups: false, naming: Naming::Files };
 
     /// The kind that a marker names. That of a later release counts as one Raft group, which makes no
     /// exception.

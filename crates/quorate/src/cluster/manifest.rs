@@ -7,8 +7,9 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use quorate_core::internal::fs::{create_directory_durably, rename_durably};
-use quorate_raft::client::operator::manifest::{Manifest, ManifestEntry};
-use quorate_raft::client::operator::{Description, Request};
+use quorate_operator::layout::BACKUP_FILE;
+use quorate_operator::manifest::{Manifest, ManifestEntry};
+use quorate_operator::protocol::{Description, Request};
 use quorate_transport::Transport;
 
 use super::error::BoxError;
@@ -50,7 +51,7 @@ impl FolderBackup<'_> {
 
     /// Returns the size of the service's file.
     async fn save(&self, name: &str, service: MaybeStarted) -> Result<u64, BoxError> {
-        let file = self.folder.join(format!("{name}.backup"));
+        let file = self.folder.join(format!("{name}{BACKUP_FILE}"));
         service?.back_up(&file, self.history).await?;
         Ok(blocking(move || fs::metadata(file)).await??.len())
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_driver::network::Network;
-use quorate_raft::client::operator::{
+use quorate_operator::protocol::{
     Description, PROTOCOL, Reclaimed, Removal, Request, ServiceDescription, StopVerdict, decode, encode,
 };
 use quorate_transport::{Body, CallError, Incoming, Message, NodeIdentity, Status, StatusCode, Transport};

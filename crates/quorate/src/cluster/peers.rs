@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_core::NodeId;
-use quorate_raft::client::operator::{PROTOCOL, Request, decode, encode};
+use quorate_operator::protocol::{PROTOCOL, Request, decode, encode};
 use quorate_transport::{Message, Transport};
 use serde::de::DeserializeOwned;
 

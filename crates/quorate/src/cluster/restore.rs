@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_core::internal::fs::rename_durably;
+use quorate_operator::layout::{BACKUP_FILE, RESTORE_FOLDER};
 
 use super::{Error, manifest};
 
@@ -22,7 +23,7 @@ impl StagedBackup {
     /// Claims the service's backup, if the directory has one.
     pub(super) fn claim(directory: &Path, service: &str, has_data: bool) -> Result<Option<Self>, Error> {
         let failed = |error| Error::start(format!("the restore of the service `{service}`"), error);
-        let staged = directory.join(FOLDER).join(format!("{service}.backup"));
+        let staged = directory.join(RESTORE_FOLDER).join(format!("{service}{BACKUP_FILE}"));
         let path = staged.with_extension("restoring");
         let is_resumed = path.try_exists().map_err(failed)?;
         if is_resumed {
@@ -30,7 +31,7 @@ impl StagedBackup {
         }
         if !has_data {
             // Also for a service without a file, which would otherwise ask for `init`.
-            require_whole(&directory.join(FOLDER)).map_err(failed)?;
+            require_whole(&directory.join(RESTORE_FOLDER)).map_err(failed)?;
         }
         if !staged.try_exists().map_err(failed)? {
             return Ok(None);
@@ -73,5 +74,3 @@ fn require_whole(folder: &Path) -> io::Result<()> {
         ))
     })
 }
-
-pub(super) const FOLDER: &str = "restore";

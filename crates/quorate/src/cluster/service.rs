@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_core::NodeId;
 use quorate_driver::handle::{Stop, Unhealthy, UnsafeToStop};
-use quorate_raft::client::operator::report::ReplicaReport;
+use quorate_operator::report::ReplicaReport;
 
 use super::Disagreement;
 use super::error::BoxError;

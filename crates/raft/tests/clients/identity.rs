@@ -8,7 +8,7 @@ use quorate_raft::recovery::force_recover;
 use quorate_raft::storage::Memory;
 use tokio::time::{sleep, timeout};
 
-use super::{CounterService, SECOND};
+use super::{Arc, Client, Counter, CounterService, SECOND};
 
 /// Returns the previous disks.
 async fn replace(

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use quorate_operator::report::{Fault, MemberReport, ReplicaReport, Work};
 use quorate_partition::{BoxError, PartitionMap, Step};
-use quorate_raft::client::operator::report::{Fault, MemberReport, ReplicaReport, Work};
 use quorate_raft::status::Availability;
 
 use super::Shared;
@@ -12,7 +12,7 @@ use crate::types::blocking::lock;
 
 impl Shared {
     pub(super) async fn overview(&self) -> Result<ReplicaReport, BoxError> {
-        let metadata = self.metadata.report().await?;
+        let metadata = quorate_operator::group::report(&self.metadata).await?;
         let view = self.view();
         let replicas =
             Vec::from_iter(lock(&self.replicas).iter().map(|(range, it)| (*range, it.node.clone())));

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_core::NodeId;
 use quorate_driver::handle::{Handle, Publisher, Replicated, Unhealthy, UnsafeToStop};
+use quorate_operator::report::ReplicaReport;
 use quorate_partition::{BoxError, PartitionId};
-use quorate_raft::client::operator::report::ReplicaReport;
 use quorate_raft::error::AdminError;
 use quorate_raft::members::{Change, Members};
 use quorate_raft::recovery::Founding;
@@ -161,7 +161,7 @@ impl<S: Shard> AnyNode for TypedNode<S> {
     }
 
     fn report(&self) -> BoxFuture<'_, Result<ReplicaReport, AdminError>> {
-        Box::pin(Node::report(self))
+        Box::pin(quorate_operator::group::report(self))
     }
 
     fn reserve_stop(&self, time: Duration) -> BoxFuture<'_, Result<(), UnsafeToStop>> {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorate_raft::client::operator::report::JobResult;
-use quorate_raft::client::operator::status::{
+use quorate_operator::report::JobResult;
+use quorate_operator::status::{
     ClusterStatus, JobStatus, NodeState, NodeStatus, ReplicaStatus, ServiceStatus, State, WorkStatus,
 };
 

@@ -11,7 +11,8 @@ use std::time::SystemTime;
 
 use quorate_core::ClusterId;
 use quorate_core::internal::fs::{create_directory_durably, rename_durably};
-use quorate_raft::client::operator::manifest::Manifest;
+use quorate_operator::layout::BACKUP_FILE;
+use quorate_operator::manifest::Manifest;
 
 use super::Backup;
 use super::retention::{self, Stage, Stored};
@@ -58,7 +59,7 @@ impl Folder {
         let name = self.name_at(time);
         let path = self.directory.join(format!("{name}{PARTIAL}"));
         let mut files = vec![Manifest::FILE.to_owned()];
-        files.extend(services.iter().map(|service| format!("{service}.backup")));
+        files.extend(services.iter().map(|service| format!("{service}{BACKUP_FILE}")));
         let last = self.on_disk(Self::stored).await?.iter().filter_map(Stored::sequence).max();
         Ok(Draft { name, path, sequence: last.unwrap_or(0).saturating_add(1), files })
     }

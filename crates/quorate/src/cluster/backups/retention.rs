@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use quorate_raft::client::operator::manifest::Manifest;
+use quorate_operator::manifest::Manifest;
 
 /// A backup's folder.
 pub(super) struct Stored {
@@ -90,7 +90,7 @@ fn newest_first(mut stored: Vec<Stored>, now: &str) -> Vec<Stored> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_raft::client::operator::manifest::ManifestEntry;
+    use quorate_operator::manifest::ManifestEntry;
 
     use super::*;
 

@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_core::NodeId;
 use quorate_driver::handle::{Replicated, Stop, Unhealthy, UnsafeToStop};
-use quorate_raft::client::operator::report::ReplicaReport;
+use quorate_operator::report::ReplicaReport;
 use quorate_raft::error::StartError;
 use quorate_raft::members::{Change, Member, MemberRole, Members};
 use quorate_raft::recovery::offline::backup_service;
@@ -185,7 +185,7 @@ impl<S: StateMachine, H: GroupServer> Service for Group<S, H> {
     }
 
     async fn report(&self) -> Result<ReplicaReport, BoxError> {
-        let mut report = self.node.report().await?;
+        let mut report = quorate_operator::group::report(&self.node).await?;
         report.follows_size = true;
         report.declared_version = self.declared_version;
         // The state machine may be loading a snapshot, or waiting for the disk.

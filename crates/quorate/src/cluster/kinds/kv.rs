@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use quorate_kv::{Member, Store};
-use quorate_raft::client::operator::report::ReplicaReport;
+use quorate_operator::layout::KV_FILE;
+use quorate_operator::report::ReplicaReport;
 use quorate_raft::client::{Consistency, ServerConfig};
 
 use super::group::{AdmittedGroup, GroupServer};
@@ -35,7 +36,7 @@ impl Cluster {
         let admitted = self.admit_group(name, Kind::KV).await?;
         let log = admitted.log();
         let AdmittedGroup { slot, resources, config } = admitted;
-        let path = resources.directory.path.join(format!("{name}.redb"));
+        let path = resources.directory.path.join(format!("{name}{KV_FILE}"));
         let cache_bytes = self.config.cache_bytes;
         let store = blocking(move || Store::open_healing(path, cache_bytes)).await?;
         let mut store = store.map_err(|error| slot.failed(error))?;

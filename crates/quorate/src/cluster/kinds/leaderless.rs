@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::NodeId;
+use quorate_operator::layout::LEADERLESS_FILE;
 use quorate_quorum::view::{Member, Zone};
 use quorate_quorum::{Config, Keyspace, KeyspaceId, Seed, Store, admin};
 use quorate_transport::{Registration, Transport};
@@ -102,7 +103,7 @@ impl Cluster {
         // The store has no Raft group, but its name follows the same rules.
         group_of(name)?;
         let resources = self.resources().await?;
-        let path = resources.directory.path.join(format!("{name}.quorum.redb"));
+        let path = resources.directory.path.join(format!("{name}{LEADERLESS_FILE}"));
         let size = self.config.size;
         let opened = blocking(move || StoreFile::open(path, size > 1)).await?;
         let mut file = opened.map_err(|error| Error::start(format!("the service `{name}`"), error))?;

@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_raft::client::operator::report::{
-    MemberReport, NodeReport, ReplicaReport, ServiceReport, TypeNames,
-};
-use quorate_raft::client::operator::status::{NodeState, State};
+use quorate_operator::report::{MemberReport, NodeReport, ReplicaReport, ServiceReport, TypeNames};
+use quorate_operator::status::{NodeState, State};
 
 use super::survey::{Answer, Peer, Survey};
 

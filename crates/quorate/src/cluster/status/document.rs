@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use quorate_raft::client::operator::report::{JobReport, JobResult};
-use quorate_raft::client::operator::status::{
+use quorate_operator::report::{JobReport, JobResult};
+use quorate_operator::status::{
     ClusterStatus, Finding, JobStatus, NodeState, NodeStatus, ReplicaStatus, ServiceStatus, State, WorkStatus,
 };
 

@@ -4,7 +4,7 @@
 mod advisories;
 mod problems;
 
-use quorate_raft::client::operator::status::Finding;
+use quorate_operator::status::Finding;
 
 use super::assessment::Assessment;
 
@@ -134,9 +134,7 @@ const SERVICES: &str = "<services>";
 mod tests {
     use std::time::{Duration, SystemTime};
 
-    use quorate_raft::client::operator::report::{
-        Fault, MemberReport, NodeReport, ReplicaReport, ServiceReport,
-    };
+    use quorate_operator::report::{Fault, MemberReport, NodeReport, ReplicaReport, ServiceReport};
 
     use super::*;
     use crate::cluster::status::survey::{Answer, Peer, Survey};

@@ -5,8 +5,8 @@ use std::time::SystemTime;
 use futures_util::future::join_all;
 use quorate_kv::Kv;
 use quorate_kv::lock::job::History;
+use quorate_operator::report::{JobReport, JobResult};
 use quorate_raft::client::Consistency;
-use quorate_raft::client::operator::report::{JobReport, JobResult};
 use tokio::time::timeout;
 
 use super::reporter::PART_TIMEOUT;

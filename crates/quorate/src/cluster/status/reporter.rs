@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, join3};
 use quorate_driver::init::Stage;
-use quorate_raft::client::operator::ServiceDescription;
-use quorate_raft::client::operator::report::{Fault, NodeReport, ServiceReport};
+use quorate_operator::layout::LEADERLESS_FILE;
+use quorate_operator::protocol::ServiceDescription;
+use quorate_operator::report::{Fault, NodeReport, ServiceReport};
 use tokio::time::{Instant, timeout};
 
 use super::last_errors::LastErrors;
@@ -86,7 +87,7 @@ impl Reporter {
         let (mut services, disk, jobs) = join3(join_all(services), self.disk(), jobs).await;
         for service in services.iter_mut().filter(|service| service.kind == Kind::QUORUM.name) {
             if let Some(replica) = &mut service.replica {
-                replica.bytes = disk.entries.get(&format!("{}.quorum.redb", service.name)).copied();
+                replica.bytes = disk.entries.get(&format!("{}{LEADERLESS_FILE}", service.name)).copied();
             }
         }
         NodeReport {

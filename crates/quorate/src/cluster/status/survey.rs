@@ -5,9 +5,9 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::{join, join_all};
 use quorate_core::NodeId;
+use quorate_operator::protocol::{PROTOCOL, Request, decode, encode};
+use quorate_operator::report::{JobReport, JobResult, LastError, MemberReport, NodeReport};
 use quorate_raft::Seed;
-use quorate_raft::client::operator::report::{JobReport, JobResult, LastError, MemberReport, NodeReport};
-use quorate_raft::client::operator::{PROTOCOL, Request, decode, encode};
 use quorate_transport::{CallError, Message, StatusCode, Transport};
 use tokio::time::{Instant, timeout};
 

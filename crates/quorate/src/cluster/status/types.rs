@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_core::schema::{Shape, ShapeKind};
-use quorate_raft::client::operator::report::TypeNames;
+use quorate_operator::report::TypeNames;
 use quorate_raft::state_machine::Command;
 
 use crate::cluster::Cluster;

@@ -7,10 +7,11 @@ use std::time::Duration;
 use std::{fs, io};
 
 use quorate_core::NodeId;
+use quorate_operator::layout::RESTORE_FOLDER;
 
 use super::{Cluster, Error, TestCluster, TestNode, boxed};
+use crate::cluster::directory;
 use crate::cluster::error::BoxError;
-use crate::cluster::{directory, restore};
 
 /// A method that starts a node does not wait until the node is ready. Call [`ready`](Self::ready) before the
 /// next step.
@@ -150,7 +151,7 @@ impl<A: 'static> TestCluster<A> {
             self.stop(number).await;
             self.give_new_directory(number)?;
         }
-        let target = self.nodes[numbers[0]].config.directory.join(restore::FOLDER);
+        let target = self.nodes[numbers[0]].config.directory.join(RESTORE_FOLDER);
         copy_files(folder.as_ref(), &target).map_err(|error| Error::start("the restore", error))?;
         // No service may start empty beside the restore.
         let settings = Vec::from_iter(self.nodes.iter_mut().map(|node| take(&mut node.config.may_bootstrap)));

@@ -7,10 +7,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_core::NodeId;
 use quorate_driver::handle::{Stop, Unhealthy, UnsafeToStop};
+use quorate_operator::report::ReplicaReport;
 use quorate_quorum::procedure::ProcedureError;
 use quorate_quorum::view::Member;
 use quorate_quorum::{Store, View, admin};
-use quorate_raft::client::operator::report::ReplicaReport;
 use quorate_transport::Transport;
 use tokio::time::timeout;
 

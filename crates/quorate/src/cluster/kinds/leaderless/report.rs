@@ -1,9 +1,9 @@
 //! A leaderless store's part of the cluster's status.
 
 use quorate_core::NodeId;
+use quorate_operator::report::{Fault, MemberReport, ReplicaReport, Work};
 use quorate_quorum::view::Member;
 use quorate_quorum::{Store, View};
-use quorate_raft::client::operator::report::{Fault, MemberReport, ReplicaReport, Work};
 
 use crate::cluster::Handle;
 

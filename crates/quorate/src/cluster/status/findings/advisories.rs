@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use quorate_raft::client::operator::report::{JobReport, JobResult};
-use quorate_raft::client::operator::status::NodeState;
+use quorate_operator::report::{JobReport, JobResult};
+use quorate_operator::status::NodeState;
 
 use super::{Cause, Draft, SERVICES, name_nodes};
 use crate::cluster::status::assessment::{Assessment, Node, Service};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use quorate_raft::client::operator::report::{ErrorKind, Fault, LastError};
-use quorate_raft::client::operator::status::NodeState;
+use quorate_operator::report::{ErrorKind, Fault, LastError};
+use quorate_operator::status::NodeState;
 
 use super::{Cause, Draft, SERVICES, list, name_nodes};
 use crate::cluster::status::assessment::{Assessment, Node, Service};

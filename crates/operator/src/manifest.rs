@@ -13,7 +13,7 @@ pub struct Manifest {
     /// A scheduled backup's place among those of its series in its directory. Unlike the time, it only grows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sequence: Option<u64>,
-    /// It also lists the services that were not saved, so that release 0.1.5 refuses a partial backup too.
+    /// It also lists the services that were not saved, so that the previous release refuses a partial backup too.
     pub services: Vec<ManifestEntry>,
 }
 

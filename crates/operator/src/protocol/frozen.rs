@@ -1,4 +1,4 @@
-//! The calls and answers as release 0.1.5 sends them. `frozen.txt` has the escaped bytes of one on each line.
+//! The calls and answers as the previous release sends them. `frozen.txt` has the escaped bytes of one on each line.
 
 use std::fmt::Debug;
 
@@ -6,10 +6,10 @@ use proptest::prelude::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::report::{
+use super::{Description, Reclaimed, Removal, Request, ServiceDescription, StopVerdict, decode, encode};
+use crate::report::{
     ErrorKind, Fault, JobReport, LastError, MemberReport, NodeReport, ReplicaReport, ServiceReport, Work,
 };
-use super::{Description, Reclaimed, Removal, Request, ServiceDescription, StopVerdict, decode, encode};
 
 fn line<T: Serialize + DeserializeOwned + PartialEq + Debug>(message: T) -> String {
     let bytes = encode(&message).unwrap();
@@ -31,7 +31,7 @@ fn report() -> NodeReport {
     }
 }
 
-/// With the fields that release 0.1.5 does not send.
+/// With the fields that the previous release does not send.
 fn current_report() -> NodeReport {
     let mut report = report();
     report.services[0].command_type = Some([["Add(..)".to_owned()].into()].into());

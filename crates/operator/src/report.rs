@@ -1,4 +1,4 @@
-//! What one node says about itself. Another node makes the [status](super::status) of the cluster from these
+//! What one node says about itself. Another node makes the [status](crate::status) of the cluster from these
 //! reports.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ pub struct NodeReport {
     pub is_stopping: bool,
     pub services: Vec<ServiceReport>,
     pub jobs: Vec<JobReport>,
-    /// The errors with which other nodes have stopped, by node. Release 0.1.5 does not send it.
+    /// The errors with which other nodes have stopped, by node. The previous release does not send it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub last_errors: BTreeMap<u64, LastError>,
 }
@@ -64,7 +64,7 @@ pub struct JobReport {
     pub succeeded_run: Option<u64>,
     /// The number of the last run that this node knows to have failed.
     pub failed_run: Option<u64>,
-    /// The node on which that run has failed. Release 0.1.5 does not send it, and knows only its own failures.
+    /// The node on which that run has failed. The previous release does not send it, and knows only its own failures.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failed_on: Option<u64>,
 }
@@ -97,10 +97,10 @@ pub struct ServiceReport {
     pub replica: Option<ReplicaReport>,
     /// Whether the node is adding it, and it forms without a further step once all nodes run it.
     pub is_added: bool,
-    /// Whether the node has found no cluster for it, and waits for `init`. Release 0.1.5 does not send it.
+    /// Whether the node has found no cluster for it, and waits for `init`. The previous release does not send it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub awaits_init: bool,
-    /// The program's command type, if the state machine is the application's own. Release 0.1.5 does not send
+    /// The program's command type, if the state machine is the application's own. The previous release does not send
     /// it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command_type: Option<TypeNames>,

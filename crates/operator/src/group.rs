@@ -1,34 +1,28 @@
 //! The report of a node about its Raft group.
 
-use super::report::{Fault, MemberReport, ReplicaReport, Work};
-use crate::engine::status::{Availability, Awaited};
-use crate::engine::{RoleKind, Status};
-use crate::node::driver::Request;
-use crate::node::{AnyNode, Node};
-use crate::types::error::AdminError;
-use crate::types::membership::{Member, MemberRole};
-use crate::types::state_machine::StateMachine;
+use quorate_raft::client::Measures;
+use quorate_raft::error::AdminError;
+use quorate_raft::members::{Member, MemberRole, Members};
+use quorate_raft::status::{Availability, RoleKind, Status};
+use quorate_raft::{Node, StateMachine};
 
-impl<S: StateMachine> Node<S> {
-    /// For `quorate::Cluster` only. It sends no message, and waits for neither the disk nor the state
-    /// machine.
-    #[doc(hidden)]
-    pub async fn report(&self) -> Result<ReplicaReport, AdminError> {
-        Box::pin(report(&self.any)).await
-    }
+use crate::report::{Fault, MemberReport, ReplicaReport, Work};
+
+/// It sends no message, and waits for neither the disk nor the state machine.
+pub async fn report<S: StateMachine>(node: &Node<S>) -> Result<ReplicaReport, AdminError> {
+    let members = node.local_members().await?;
+    let measures = node.measures().await?;
+    Ok(describe(&node.status(), &members, &measures))
 }
 
-async fn report(node: &AnyNode) -> Result<ReplicaReport, AdminError> {
-    let members = node.ask(Request::LocalMembers).await?;
-    let measures = node.ask(Request::Measures).await?;
-    let status = node.status();
+fn describe(status: &Status, members: &Members, measures: &Measures) -> ReplicaReport {
     let is_leader = status.role == RoleKind::Leader;
     let member = |member: &Member| {
         let has_vote = member.role == MemberRole::Voter;
         let role = match member.role {
             MemberRole::Voter => "voter",
-            MemberRole::Learner if member.changing => "joining",
-            MemberRole::Learner => "spare",
+            _ if member.changing => "joining",
+            _ => "spare",
         };
         MemberReport {
             id: member.id.get(),
@@ -42,10 +36,10 @@ async fn report(node: &AnyNode) -> Result<ReplicaReport, AdminError> {
     };
     let is_cut_off =
         matches!(status.availability, Availability::CommitStalled | Availability::LeaderUnreachable);
-    Ok(ReplicaReport {
+    ReplicaReport {
         has_majority: status.leader.is_some() && !is_cut_off,
         is_leader,
-        fault: Fault::of(&status),
+        fault: Fault::of(status),
         is_disputed: status.is_disputed,
         members: members.nodes.iter().map(member).collect(),
         members_version: members.version,
@@ -54,25 +48,23 @@ async fn report(node: &AnyNode) -> Result<ReplicaReport, AdminError> {
         lag: status.leader.map(|_| status.commit.saturating_sub(status.applied)),
         bytes: measures.bytes,
         committed_version: Some(status.application_version),
-        work: Vec::from_iter(work(&status, measures.download)),
+        work: Vec::from_iter(work(status, measures)),
         ..ReplicaReport::default()
-    })
+    }
 }
 
-fn work(status: &Status, download: Option<(u64, u64)>) -> Option<Work> {
-    if let Some((done, total)) = download {
+fn work(status: &Status, measures: &Measures) -> Option<Work> {
+    if let Some((done, total)) = measures.download {
         return Some(Work::counted("receiving a snapshot", done, Some(total), "bytes"));
     }
     if status.applied < status.snapshot.index {
         return Some(Work::uncounted("loading a snapshot"));
     }
-    match status.awaited {
-        Some(Awaited::Trial) => Some(Work::uncounted("trying a migration")),
-        Some(_) if status.applied < status.commit => {
-            Some(Work::counted("applying the log", status.applied, Some(status.commit), "entries"))
-        }
-        _ => None,
+    if measures.is_trying_migration {
+        return Some(Work::uncounted("trying a migration"));
     }
+    let is_applying = status.availability == Availability::CatchingUp && status.applied < status.commit;
+    is_applying.then(|| Work::counted("applying the log", status.applied, Some(status.commit), "entries"))
 }
 
 impl Fault {

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::report::{JobResult, Work};
+use crate::report::{JobResult, Work};
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClusterStatus {
@@ -13,7 +13,7 @@ pub struct ClusterStatus {
     pub state: State,
     pub verdict: String,
     pub fault_tolerance: usize,
-    /// The services that have only that tolerance, if another has more. Release 0.1.5 does not send it.
+    /// The services that have only that tolerance, if another has more. The previous release does not send it.
     #[serde(default)]
     pub limiting_services: Vec<String>,
     pub next_step: Option<String>,

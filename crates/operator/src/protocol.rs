@@ -1,23 +1,18 @@
-//! The calls of `quorate-admin` to a node of `quorate::Cluster`. They are here because both crates depend on
-//! this one.
+//! The calls of `quorate-admin` to a node of `quorate::Cluster`, and of those nodes to each other.
 //!
 //! A body is the version (1 byte), and then a value in the self-describing encoding. Add variants, and fields
-//! with defaults, and rename nothing. A node of release 0.1.4 answers with [`StatusCode::Unsupported`].
+//! with defaults, and rename nothing.
 
 #[cfg(test)]
 mod frozen;
-mod group;
-pub mod manifest;
-pub mod report;
-pub mod status;
 
 use bytes::Bytes;
-pub use quorate_driver::init::init_with_progress;
+use quorate_transport::codec::{Codec, SelfDescribing};
 use quorate_transport::{Access, ProtocolId, Status, StatusCode};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::types::typed;
+use crate::report::LastError;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Request {
@@ -33,10 +28,10 @@ pub enum Request {
     },
     /// One attempt to remove a stopped node from all services. It is answered with a [`Removal`].
     RemoveNode { node: u64 },
-    /// It is answered with a [`NodeReport`](report::NodeReport).
+    /// It is answered with a [`NodeReport`](crate::report::NodeReport).
     Report,
     /// Has the node ask all nodes for their reports. It is answered with a
-    /// [`ClusterStatus`](status::ClusterStatus) as JSON text.
+    /// [`ClusterStatus`](crate::status::ClusterStatus) as JSON text.
     Status,
     /// Has `node` return its unused disk space. Any other node passes it on. It is answered with
     /// [`Reclaimed`].
@@ -45,8 +40,8 @@ pub enum Request {
         /// `None` for all services.
         service: Option<String>,
     },
-    /// The caller is a node that stops with this error. It is answered with `()`. Release 0.1.5 refuses it.
-    NoteError(report::LastError),
+    /// The caller is a node that stops with this error. It is answered with `()`. The previous release refuses it.
+    NoteError(LastError),
 }
 
 impl Request {
@@ -100,15 +95,17 @@ pub struct Reclaimed {
 }
 
 pub fn encode(message: &impl Serialize) -> Result<Bytes, Status> {
-    let value = typed::encode(message).map_err(|error| Status::new(StatusCode::Failed, error.0))?;
+    let value = SelfDescribing::new()
+        .encode(message)
+        .map_err(|error| Status::new(StatusCode::Failed, error.to_string()))?;
     Ok([&[VERSION], &value[..]].concat().into())
 }
 
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Status> {
     let cause = match body.split_first() {
-        Some((&VERSION, value)) => match typed::decode(value) {
+        Some((&VERSION, value)) => match SelfDescribing::new().decode_stored(value) {
             Ok(message) => return Ok(message),
-            Err(error) => error.0,
+            Err(error) => error.to_string(),
         },
         Some((version, _)) => format!("its version is {version}"),
         None => "it is empty".to_owned(),
