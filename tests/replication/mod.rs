@@ -2,5 +2,4 @@
 
 mod files;
 mod leaders_driver;
-mod leaders_wire;
 mod uptime;

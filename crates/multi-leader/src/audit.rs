@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_storage::Scanned;
 
 use super::index::{Index, IndexCorrupt};
-use super::message::Place;
+use super::place::Place;
 
 /// The keys of the change index, in order. It exists only while a peer resynchronizes.
 #[derive(Clone, Debug)]

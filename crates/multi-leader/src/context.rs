@@ -11,12 +11,12 @@ use quorate_storage::internal::outbox::{self, Read};
 use quorate_storage::io::Urgency;
 
 use super::config::Config;
-use super::envelope::{Envelope, Header, Payload, Protocol, compat};
 use super::error::Error;
 use super::evict::Evicted;
 use super::index::{Index, Slot, Stored, write_entry};
 use super::io::{CHANGES, Event, LONG, Output, RECORDS, REMOVED, Reply, RequestId};
 use super::knowledge::Knowledge;
+use super::message::{Header, Message, Payload};
 use super::metadata::{Counts, Identity, Metadata};
 use super::prune::is_long;
 use super::record::Version;
@@ -62,7 +62,7 @@ pub(crate) struct Ctx {
 #[derive(Clone, Debug)]
 pub(crate) enum Deferred {
     Reply { id: RequestId, result: Result<Reply, Error> },
-    Send { to: NodeId, envelope: Box<Envelope> },
+    Send { to: NodeId, message: Message },
     CaughtUp { with: NodeId, as_of: Time },
 }
 
@@ -194,21 +194,21 @@ impl Ctx {
         Some(())
     }
 
-    /// The newest protocol version, with the header for `to`.
-    pub(crate) fn protocol(&self, to: NodeId) -> Protocol {
+    /// The header of a message to `to`.
+    pub(crate) fn header(&self, to: NodeId) -> Header {
         let roster = &self.identity.roster;
-        Protocol::V2(Header {
+        Header {
             boot: self.boot.get(),
             wall: self.wall().unwrap_or(0),
             witness: roster.members().next().map_or(0, |(store, _)| store),
             digest: roster.digest(),
             roster: if self.peers.shares(to, roster) { Vec::new() } else { roster.members().collect() },
-        })
+        }
     }
 
     /// Checks that a message is from this cluster, and stores the members that it adds to the roster.
-    pub(crate) fn admit(&mut self, from: NodeId, protocol: &Protocol) -> bool {
-        match self.peers.admit(&mut self.identity.roster, self.config.node, from, protocol.header()) {
+    pub(crate) fn admit(&mut self, from: NodeId, header: &Header) -> bool {
+        match self.peers.admit(&mut self.identity.roster, self.config.node, from, header) {
             Admission::Admitted { has_new_members: false } => return true,
             Admission::Admitted { has_new_members: true } => {
                 self.write_identity();
@@ -226,13 +226,13 @@ impl Ctx {
         self.event(Event::Refused { from, reason });
     }
 
-    pub(crate) fn send(&mut self, to: NodeId, envelope: Envelope) {
-        self.out.push(Output::Send { to, message: compat::encode(envelope), urgency: Urgency::Normal });
+    pub(crate) fn send(&mut self, to: NodeId, message: Message) {
+        self.out.push(Output::Send { to, message, urgency: Urgency::Normal });
     }
 
     /// Sends after the next sync, so that no peer learns of a write that a crash could undo here.
-    pub(crate) fn send_after_sync(&mut self, to: NodeId, protocol: Protocol, payload: Payload) {
-        self.out.defer(Deferred::Send { to, envelope: Box::new(Envelope { protocol, payload }) });
+    pub(crate) fn send_after_sync(&mut self, to: NodeId, payload: Payload) {
+        self.out.defer(Deferred::Send { to, message: Message::new(payload) });
     }
 
     pub(crate) fn reply(&mut self, id: RequestId, result: Result<Reply, Error>) {

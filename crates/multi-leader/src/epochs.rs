@@ -7,7 +7,7 @@
 use quorate_core::{BootId, StoreId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::message::Place;
+use super::place::Place;
 
 /// The current epoch and the most recent earlier ones.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -34,7 +34,7 @@ impl Epochs {
     }
 
     /// Returns the mark of a provisional checkpoint: one that has passed a withheld record, and so must go
-    /// back to `resume` later. [`holds`](Self::holds) rejects it, as do earlier releases.
+    /// back to `resume` later. [`holds`](Self::holds) rejects it.
     pub(crate) fn provisional_mark(&self, resume: u64) -> StoreId {
         mix(self.current, PROVISIONAL | resume)
     }

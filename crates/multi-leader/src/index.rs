@@ -47,10 +47,11 @@ pub(crate) struct Slot {
 impl Stored {
     /// Returns `None` if the record is corrupt or belongs to another key.
     pub(crate) fn decode(key: &[u8], stored: &Bytes) -> Option<Self> {
-        Self::decode_format_1(Location::record(RECORDS, key).verify(stored)?)
+        Self::decode_unchecked(Location::record(RECORDS, key).verify(stored)?)
     }
 
-    pub(crate) fn decode_format_1(bytes: Bytes) -> Option<Self> {
+    /// Decodes a record that has no checksum.
+    pub(crate) fn decode_unchecked(bytes: Bytes) -> Option<Self> {
         let mut reader = Reader::new(bytes);
         let stored = Self { change: reader.u64().ok()?, record: Record::read(&mut reader).ok()? };
         reader.finish().ok().map(|()| stored)

@@ -15,7 +15,6 @@ use super::message::Message;
 use super::record::Version;
 
 /// An input to the sans-IO [`Node`](crate::protocol::Node).
-#[expect(clippy::large_enum_variant, reason = "inputs are handled at once, never queued here")]
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A message arrived.
@@ -41,7 +40,6 @@ pub enum Input {
 }
 
 /// An action that a [`Node`](crate::protocol::Node) requests from its driver. Execute outputs in order.
-#[expect(clippy::large_enum_variant, reason = "few outputs are queued at a time")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Send a message. It may be lost.

@@ -8,9 +8,9 @@ use quorate_core::NodeId;
 use quorate_storage::Key;
 
 use super::context::{Ctx, Deferred, Purpose};
-use super::envelope::Page;
 use super::error::Error;
 use super::io::{RECORDS, Reply, Request, RequestId};
+use super::message::Page;
 use super::pull::Progress;
 use super::record::Record;
 

@@ -1,82 +1,119 @@
+//! The messages between sites.
+
+#[cfg(test)]
+mod frozen;
+mod reserved;
+#[cfg(test)]
+mod tests;
+mod wire;
+
 use bytes::Bytes;
 use quorate_clocks::VersionVector;
-use quorate_core::StoreId;
 
+use super::place::Place;
 use super::record::Record;
-use super::scope::Scope;
 
-/// A message between sites, encoded by [`wire`](super::wire).
-///
-/// The `known` vectors also carry link metadata in reserved entries. Deliver them unchanged.
+/// A message between sites. A driver sends the result of [`encode`](Self::encode), and gives the recipient the
+/// result of [`decode`](Self::decode).
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Message {
-    /// Requests changes.
-    Pull {
-        /// An ID that the reply repeats. A newer request supersedes the previous one.
-        call: u64,
-        /// The sender's position in the recipient's changes; `None` to start from the beginning.
-        place: Option<Place>,
-        /// Writes that the sender already has for all keys of the link, which need not be sent.
-        known: VersionVector,
-        /// Whether the answer may wait until there is a change.
-        hold: bool,
-        /// The sender's conflict policy: 0 for `LastWriter`, 1 for `Keep`, 2 for `Merge`, 3 for `Resolve`. A
-        /// site with a different policy does not reply, because the two would not converge.
-        settles: u8,
-    },
-    /// A batch of changes, possibly empty.
-    Changes {
-        /// Copied from the request.
-        call: u64,
-        /// The requester's position after this batch.
-        place: Place,
-        /// An upper bound on the remaining changes.
-        behind: u64,
-        /// The current records of the changed keys.
-        records: Vec<(Bytes, Record)>,
-        /// If the requester has now caught up, the sender's version vector for the link's keys.
-        known: Option<VersionVector>,
-    },
-    /// One page of a full resynchronization.
-    Part {
-        /// Copied from the request.
-        call: u64,
-        /// Where to continue: at the next page or, after the last, in the changes.
-        place: Place,
-        /// The first key of the page's range.
-        from: Bytes,
-        /// The records in the range. A version that is absent but covered by `known` was deleted.
-        records: Vec<(Bytes, Record)>,
-        /// The version vector that the page reflects.
-        known: VersionVector,
-    },
+pub struct Message(pub(crate) Box<Payload>);
+
+/// In each payload, `call` is the ID of a request, which the reply repeats.
+#[expect(clippy::large_enum_variant, reason = "a message boxes it")]
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Payload {
+    Pull(Header, Pull),
+    Changes(Header, Changes),
+    Page(Header, Page),
     /// Requests records that are corrupt at the sender.
     Fetch {
-        /// An ID that the reply repeats.
         call: u64,
-        /// The keys.
         keys: Vec<Bytes>,
     },
-    /// The reply to a fetch. Each record's context is all that the site knows for the key, or empty if the
-    /// link excludes the key. Corrupt and oversized records are omitted.
+    /// The reply to a fetch. Each record's context is all that the site knows for the key, or empty if the link
+    /// excludes the key. An absent key has an empty record. Corrupt and oversized records are omitted.
     Fetched {
-        /// Copied from the request.
         call: u64,
-        /// The records, including empty ones for absent keys.
         records: Vec<(Bytes, Record)>,
     },
+    /// The bytes of a message from a release that is too old to work with.
+    Outdated(Bytes),
 }
 
-/// A replication checkpoint: one site's position in a peer's changes. It survives restarts of both.
-#[doc(alias = "checkpoint")]
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Place {
-    /// An opaque ID, derived from the peer's store ID, of the history in which the position is valid.
-    pub store: StoreId,
-    /// The link's filter. Replication starts over if it changes.
-    pub scope: Scope,
-    /// The sequence number of the last change received.
-    pub position: u64,
-    /// During a full resynchronization, the next key to fetch. Changes then resume after `position`.
-    pub cursor: Option<Bytes>,
+/// The sender's identity and clock.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Header {
+    /// Its process incarnation.
+    pub(crate) boot: u64,
+    /// Its wall clock in milliseconds; zero if unknown.
+    pub(crate) wall: u64,
+    /// One store of its roster.
+    pub(crate) witness: u64,
+    /// A hash of its roster.
+    pub(crate) digest: u64,
+    /// The roster's stores and nodes; empty if the recipient is known to have the same.
+    pub(crate) roster: Vec<(u64, u64)>,
 }
+
+/// Requests changes. A newer pull supersedes the previous one.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Pull {
+    pub(crate) call: u64,
+    /// The sender's position in the recipient's changes; `None` to start from the beginning.
+    pub(crate) place: Option<Place>,
+    /// Writes that the sender already has for all keys of the link, which need not be sent.
+    pub(crate) known: VersionVector,
+    /// Whether the answer may wait until there is a change.
+    pub(crate) hold: bool,
+    /// The number of the sender's conflict policy. A site with another does not reply, because the two would
+    /// not converge.
+    pub(crate) policy: u8,
+    /// Whether the reply should carry [`Changes::ages`].
+    pub(crate) wants_ages: bool,
+    /// Whether the sender has skipped a record, so that `known` cannot grow.
+    pub(crate) is_skipping: bool,
+}
+
+/// A batch of changes, possibly empty.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Changes {
+    pub(crate) call: u64,
+    /// The requester's position after this batch.
+    pub(crate) place: Place,
+    /// An upper bound on the remaining changes.
+    pub(crate) behind: u64,
+    /// The current records of the changed keys.
+    pub(crate) records: Vec<(Bytes, Record)>,
+    /// If the requester has now caught up, the sender's version vector for the link's keys.
+    pub(crate) known: Option<VersionVector>,
+    /// See [`Horizon`](super::horizon::Horizon).
+    pub(crate) ages: Vec<u64>,
+}
+
+/// A page of a resynchronization.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Page {
+    pub(crate) call: u64,
+    /// Where to continue: at the next page or, after the last, in the changes.
+    pub(crate) place: Place,
+    /// The first key of the page's range.
+    pub(crate) from: Bytes,
+    /// The records in the range. A version that is absent but covered by `known` was deleted.
+    pub(crate) records: Vec<(Bytes, Record)>,
+    /// The version vector that the page reflects.
+    pub(crate) known: VersionVector,
+    /// The deletes whose tombstones the sender has evicted. The wire carries only those of the origins in `known`.
+    pub(crate) evicted: VersionVector,
+    /// Whether a withheld key lies before this page, so that the resynchronization does not deliver all of
+    /// `known`.
+    pub(crate) is_partial: bool,
+}
+
+impl Message {
+    pub(crate) fn new(payload: Payload) -> Self {
+        Self(Box::new(payload))
+    }
+}
+
+/// The largest digest, node ID or age that a message carries.
+pub(crate) const VALUE_MAX: u64 = (1 << 62) - 1;

@@ -1,8 +1,4 @@
-//! The metadata entries, and their migration from storage format 1.
-//!
-//! Format 2 always has all four entries, each with a checksum. Format 1 has no identity entry, and its
-//! counters have a length that those of format 2 do not. So neither a corrupt value nor a corrupt name makes
-//! one pass for the other.
+//! The metadata entries. Storage that has been used has all four, each with a checksum.
 
 use std::collections::BTreeMap;
 
@@ -25,11 +21,10 @@ use super::io::{
     LINKS, Recovered, STATE_COUNTS, STATE_EVICTED, STATE_IDENTITY, STATE_KNOWLEDGE, STATE_OWNER,
 };
 use super::knowledge::Knowledge;
-use super::message::Place;
+use super::place::{Place, put_place, read_place};
 use super::record::{put_vector, read_vector};
 use super::roster::Roster;
 use super::scope::Scope;
-use super::wire::{put_place, read_place};
 
 /// Changes the conflict policy that a stopped site's storage is bound to. Blocks on I/O.
 ///
@@ -44,11 +39,11 @@ pub fn change_conflicts(storage: &mut dyn Storage, conflicts: Conflicts) -> Resu
     if recovered.state(STATE_IDENTITY).is_none() {
         return Ok(());
     }
-    let mut identity = read(&recovered, STATE_IDENTITY, Identity::read).map_err(|_| {
+    let (mut identity, unconverted) = read(&recovered, STATE_IDENTITY, Identity::read).map_err(|_| {
         StorageError::Damaged { what: "the site's identity".to_owned(), reason: CORRUPT.to_owned() }
     })?;
     identity.keeps_siblings = conflicts.keeps_siblings();
-    storage.write(&[identity.write()])?;
+    storage.write(&[identity.write_converting(unconverted.as_deref())])?;
     storage.sync()
 }
 
@@ -67,7 +62,7 @@ pub(crate) struct Counts {
     pub(crate) latest: u64,
     /// The greatest time in the timestamp of an evicted tombstone.
     pub(crate) latest_evicted: u64,
-    /// Records, including tombstones; `u64::MAX` during migration.
+    /// Records, including tombstones; `u64::MAX` if that is unknown, which makes the site rebuild its indexes.
     pub(crate) keys: u64,
 }
 
@@ -80,8 +75,6 @@ pub(crate) struct Identity {
     pub(crate) writes_before: u64,
     pub(crate) epochs: Epochs,
     pub(crate) roster: Roster,
-    /// During migration, the first key whose record is in format 1.
-    pub(crate) format_1_from: Option<Bytes>,
 }
 
 /// How far this site has come in one peer's changes.
@@ -102,7 +95,7 @@ pub(crate) struct Metadata {
     pub(crate) checkpoints: BTreeMap<NodeId, Checkpoint>,
     /// Whether a corrupt checkpoint was discarded.
     pub(crate) lost_checkpoint: bool,
-    /// The first batch, which stores all of this in format 2.
+    /// The first batch, which stores all of this.
     pub(crate) writes: Vec<Write>,
 }
 
@@ -111,25 +104,25 @@ impl Metadata {
     pub(crate) fn open(config: &Config, recovered: &Recovered, boot: BootId) -> Result<Self, InvalidConfig> {
         let source = restored::source(&recovered.states)
             .map_err(|_| InvalidConfig::conflict("recovered", UNFINISHED))?;
-        let is_format_1 = recovered.state(STATE_IDENTITY).is_none();
-        let mut metadata = if is_format_1 {
-            Self::read_format_1(config, recovered, source.unwrap_or(recovered.store))?
+        let mut metadata = if is_new(recovered) {
+            let identity = Identity::new(config, source.unwrap_or(recovered.store));
+            Self::new(Counts::default(), identity, Knowledge::default(), Evicted::default())
+        } else if recovered.state(STATE_IDENTITY).is_none() {
+            return Err(InvalidConfig::conflict("recovered", UNCONVERTED));
         } else {
+            let (identity, None) = read(recovered, STATE_IDENTITY, Identity::read)? else {
+                return Err(InvalidConfig::conflict("recovered", UNCONVERTED));
+            };
             Self::new(
                 read(recovered, STATE_COUNTS, Counts::read)?,
-                read(recovered, STATE_IDENTITY, Identity::read)?,
+                identity,
                 read(recovered, STATE_KNOWLEDGE, |reader| Knowledge::from_bytes(&reader.rest()))?,
                 read(recovered, STATE_EVICTED, Evicted::read)?,
             )
         };
-        metadata.read_links(config, recovered, is_format_1)?;
+        metadata.read_links(recovered);
         let Self { counts, identity, knowledge, evicted, writes, .. } = &mut metadata;
-        if identity.node != config.node {
-            return Err(owner::wrong_node(config.node, Some(identity.node)));
-        }
-        if identity.keeps_siblings != config.policy().keeps_siblings() && counts.changes > 0 {
-            return Err(InvalidConfig::conflict("conflicts", OTHER_POLICY));
-        }
+        identity.check(config, counts)?;
         identity.keeps_siblings = config.policy().keeps_siblings();
         if counts.writes > identity.writes_before {
             let own = VersionVector::from_counts([(identity.epochs.current, counts.writes)]);
@@ -152,62 +145,26 @@ impl Metadata {
         Self { counts, identity, knowledge, evicted, checkpoints, lost_checkpoint: false, writes }
     }
 
-    /// Empty storage is format 1 too. `store` was the origin of its writes.
-    fn read_format_1(config: &Config, recovered: &Recovered, store: StoreId) -> Result<Self, InvalidConfig> {
-        owner::bind(STATE_OWNER, recovered.state(STATE_OWNER), config.node)?;
-        let mut counts = Counts::default();
-        if let Some(stored) = recovered.state(STATE_COUNTS) {
-            let with_keys = [stored, &u64::MAX.to_le_bytes()[..]].concat();
-            counts = parse(with_keys.into(), Counts::read)?;
-        }
-        let knowledge = recovered.state(STATE_KNOWLEDGE).map(Knowledge::from_bytes).transpose();
-        let knowledge = knowledge.map_err(|_| corrupt())?.unwrap_or_default();
-        let mut evicted = Evicted::default();
-        if counts.last_evicted > 0 {
-            evicted.all = knowledge.of_any_key();
-            evicted.all.raise(store, counts.writes).map_err(|_| corrupt())?;
-        }
-        let mut identity = Identity {
-            node: config.node,
-            keeps_siblings: config.policy().keeps_siblings(),
-            writes_before: 0,
-            epochs: Epochs { current: store, past: Vec::new() },
-            roster: Roster::default(),
-            format_1_from: (counts.keys > 0).then(Bytes::new),
-        };
-        identity.roster.add(store, config.node);
-        Ok(Self::new(counts, identity, knowledge, evicted))
-    }
-
-    fn read_links(
-        &mut self,
-        config: &Config,
-        recovered: &Recovered,
-        is_format_1: bool,
-    ) -> Result<(), InvalidConfig> {
+    fn read_links(&mut self, recovered: &Recovered) {
         for (key, stored) in &recovered.links {
             let node = key_number(key).map(NodeId::new);
-            let value =
-                if is_format_1 { Some(stored.clone()) } else { Location::record(LINKS, key).verify(stored) };
+            let value = Location::record(LINKS, key).verify(stored);
             let link = value.and_then(|value| parse(value, Checkpoint::read).ok());
-            let Some((node, link)) = node.zip(link) else {
+            if let Some((node, link)) = node.zip(link) {
+                self.checkpoints.insert(node, link);
+            } else {
                 // The link starts from the beginning.
                 self.writes.push(Write::Record { key: Key::new(LINKS, key.clone()), record: None });
                 self.lost_checkpoint = true;
-                continue;
-            };
-            if node == config.node {
-                // Format 1 does not name its node, but no site has a link to itself.
-                return Err(owner::wrong_node(node, None));
             }
-            if is_format_1 {
-                link.place.iter().for_each(|place| _ = self.identity.roster.add(place.store, node));
-                self.writes.push(protected(LINKS, key.clone(), stored));
-            }
-            self.checkpoints.insert(node, link);
         }
-        Ok(())
     }
+}
+
+/// Whether no site has written to the storage.
+pub(crate) fn is_new(recovered: &Recovered) -> bool {
+    let names = [STATE_COUNTS, STATE_KNOWLEDGE, STATE_IDENTITY, STATE_EVICTED, STATE_OWNER];
+    recovered.links.is_empty() && names.into_iter().all(|name| recovered.state(name).is_none())
 }
 
 impl Counts {
@@ -218,7 +175,7 @@ impl Counts {
         state(STATE_COUNTS, counts.as_flattened())
     }
 
-    fn read(reader: &mut Reader) -> Result<Self, WireError> {
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self, WireError> {
         let mut next = || reader.u64();
         Ok(Self {
             writes: next()?,
@@ -233,7 +190,36 @@ impl Counts {
 }
 
 impl Identity {
+    /// The identity before the first epoch. `store` is the origin of any writes so far.
+    pub(crate) fn new(config: &Config, store: StoreId) -> Self {
+        let mut roster = Roster::default();
+        roster.add(store, config.node);
+        Self {
+            node: config.node,
+            keeps_siblings: config.policy().keeps_siblings(),
+            writes_before: 0,
+            epochs: Epochs { current: store, past: Vec::new() },
+            roster,
+        }
+    }
+
+    /// Checks that the storage is this node's, and that its records were written under this conflict policy.
+    pub(crate) fn check(&self, config: &Config, counts: &Counts) -> Result<(), InvalidConfig> {
+        if self.node != config.node {
+            return Err(owner::wrong_node(config.node, Some(self.node)));
+        }
+        if self.keeps_siblings != config.policy().keeps_siblings() && counts.changes > 0 {
+            return Err(InvalidConfig::conflict("conflicts", OTHER_POLICY));
+        }
+        Ok(())
+    }
+
     pub(crate) fn write(&self) -> Write {
+        self.write_converting(None)
+    }
+
+    /// During an [upgrade](super::upgrade), the entry ends with the first key whose record is `unconverted`.
+    pub(crate) fn write_converting(&self, unconverted: Option<&[u8]>) -> Write {
         let mut out = BytesMut::new();
         out.put_u64_le(self.node.get());
         out.put_u8(self.keeps_siblings.into());
@@ -249,12 +235,13 @@ impl Identity {
             out.put_u64_le(store);
             out.put_u64_le(node);
         }
-        out.put_u8(self.format_1_from.is_some().into());
-        out.put_slice(self.format_1_from.as_deref().unwrap_or_default());
+        out.put_u8(unconverted.is_some().into());
+        out.put_slice(unconverted.unwrap_or_default());
         state(STATE_IDENTITY, &out)
     }
 
-    fn read(reader: &mut Reader) -> Result<Self, WireError> {
+    /// Also returns the first unconverted key, if there is one.
+    pub(crate) fn read(reader: &mut Reader) -> Result<(Self, Option<Bytes>), WireError> {
         let node = NodeId::new(reader.u64()?);
         let keeps_siblings = reader.flag("conflict policy")?;
         let writes_before = reader.u64()?;
@@ -266,8 +253,8 @@ impl Identity {
         for _ in 0..reader.count(16)? {
             roster.insert(reader.u64()?, reader.u64()?);
         }
-        let format_1_from = reader.flag("migration")?.then(|| reader.rest());
-        Ok(Self { node, keeps_siblings, writes_before, epochs, roster, format_1_from })
+        let unconverted = reader.flag("conversion")?.then(|| reader.rest());
+        Ok((Self { node, keeps_siblings, writes_before, epochs, roster }, unconverted))
     }
 }
 
@@ -280,7 +267,7 @@ impl Checkpoint {
         Some(protected(LINKS, number_key(peer.get()), &out))
     }
 
-    fn read(reader: &mut Reader) -> Result<Self, WireError> {
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self, WireError> {
         let place = Some(read_place(reader)?);
         Ok(Self { place, resync: reader.flag("comparison")?.then(|| read_vector(reader)).transpose()? })
     }
@@ -309,7 +296,7 @@ fn state(name: StateName, value: &[u8]) -> Write {
     Write::State { name, value: Location::from(name).protect(value) }
 }
 
-fn read<T>(
+pub(crate) fn read<T>(
     recovered: &Recovered,
     name: StateName,
     decode: impl FnOnce(&mut Reader) -> Result<T, WireError>,
@@ -318,7 +305,7 @@ fn read<T>(
     parse(value.ok_or_else(corrupt)?, decode)
 }
 
-fn parse<T>(
+pub(crate) fn parse<T>(
     value: Bytes,
     decode: impl FnOnce(&mut Reader) -> Result<T, WireError>,
 ) -> Result<T, InvalidConfig> {
@@ -326,12 +313,13 @@ fn parse<T>(
     decode(&mut reader).and_then(|value| reader.finish().map(|()| value)).map_err(|_| corrupt())
 }
 
-fn corrupt() -> InvalidConfig {
+pub(crate) fn corrupt() -> InvalidConfig {
     InvalidConfig::conflict("recovered", CORRUPT)
 }
 
 const CORRUPT: &str =
     "stored metadata is corrupt or from a newer version; restore a backup or start with empty storage";
+const UNCONVERTED: &str = "the storage has format 1 or corrupt metadata; call `protocol::upgrade` first";
 const UNFINISHED: &str = "the restore did not finish; restore the backup again into empty storage";
 const OTHER_POLICY: &str =
     "differs from the policy of the stored records; restore the setting or call `change_conflicts`";

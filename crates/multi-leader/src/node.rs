@@ -16,12 +16,12 @@ use super::batch::Batch;
 use super::catch_up::CatchUps;
 use super::config::Config;
 use super::context::{Ctx, Deferred, Purpose};
-use super::envelope::{Envelope, Payload, compat};
 use super::error::{Error, UNLINKED};
 use super::evict::Evictor;
 use super::index::IndexCorrupt;
 use super::io::{Event, Input, Output, Recovered};
 use super::jobs::Jobs;
+use super::message::Payload;
 use super::metadata::{Counts, Metadata};
 use super::prune::Pruner;
 use super::pull::Puller;
@@ -57,7 +57,7 @@ impl Node {
     /// # Errors
     ///
     /// Fails if the configuration is invalid, or the recovered state is corrupt, another node's, or written
-    /// under another conflict policy.
+    /// under another conflict policy, or if the storage needs an [`upgrade`](crate::protocol::upgrade).
     pub fn new(
         config: Config,
         recovered: &Recovered,
@@ -86,7 +86,7 @@ impl Node {
         })
     }
 
-    /// Sets the largest [encoded](super::wire) message that the transport carries. Default: unlimited.
+    /// Sets the largest [encoded](crate::protocol::Message::encode) message that the transport carries. Default: unlimited.
     ///
     /// The site withholds a record that leaves less than 32 KiB of that for the rest of its message, and
     /// emits [`Event::Oversized`].
@@ -151,23 +151,28 @@ impl Node {
         self.recovery.is_done()
     }
 
-    fn receive(&mut self, from: NodeId, Envelope { protocol, payload }: Envelope) {
+    fn receive(&mut self, from: NodeId, payload: Payload) {
         let Self { cx, puller, jobs, .. } = self;
         if !cx.config.links.contains_key(&from) {
             return cx.refuse(from, "the sender is not in `Config::links`");
         }
         match payload {
-            Payload::Pull(pull) if pull.policy != cx.config.policy().number() => {
+            Payload::Pull(_, pull) if pull.policy != cx.config.policy().number() => {
                 cx.refuse(from, "the sender uses a different `Config::conflicts`");
             }
-            Payload::Pull(pull) => {
-                if cx.admit(from, &protocol) {
+            Payload::Pull(header, pull) => {
+                cx.peers.set_outdated(from, false);
+                if cx.admit(from, &header) {
                     puller.reset_backoff(from);
-                    self.server.on_pull(cx, from, &protocol, pull);
+                    self.server.on_pull(cx, from, header.boot, pull);
                 }
             }
-            Payload::Changes(changes) => puller.on_changes(cx, jobs, from, &protocol, changes),
-            Payload::Page(page) => puller.on_page(cx, jobs, from, &protocol, page),
+            Payload::Changes(header, changes) => puller.on_changes(cx, jobs, from, &header, changes),
+            Payload::Page(header, page) => puller.on_page(cx, jobs, from, &header, page),
+            Payload::Outdated(_) => {
+                cx.peers.set_outdated(from, true);
+                cx.refuse(from, "the sender runs a release before 0.1.5; upgrade all sites to 0.1.5 first");
+            }
             // These have no header, so the last pull or reply decides.
             Payload::Fetch { .. } | Payload::Fetched { .. } if !cx.peers.is_admitted(from) => {}
             Payload::Fetch { .. } if !self.recovery.is_done() => {}
@@ -205,7 +210,7 @@ impl Node {
             while let Some(action) = cx.out.next_ready() {
                 match action {
                     Deferred::Reply { id, result } => cx.reply(id, result),
-                    Deferred::Send { to, envelope } => cx.send(to, *envelope),
+                    Deferred::Send { to, message } => cx.send(to, message),
                     Deferred::CaughtUp { with, as_of } => puller.set_caught_up(with, as_of),
                 }
             }
@@ -236,7 +241,7 @@ impl Core for Node {
         self.cx.now = self.cx.now.max(now);
         self.has_input = true;
         match input {
-            Input::Message { from, message } => self.receive(from, compat::decode(message)),
+            Input::Message { from, message } => self.receive(from, *message.0),
             Input::Deadline => {}
             Input::Wall(wall) => self.cx.set_wall(wall),
             Input::Request { id, request } => self.jobs.submit(&mut self.cx, id, request),

@@ -13,13 +13,13 @@ use quorate_core::{NodeId, Time};
 use quorate_storage::internal::outbox::number_key;
 
 use super::context::{Ctx, Deferred};
-use super::envelope::{Changes, Envelope, Page, Payload, Protocol, Pull};
 use super::epochs::store_tag;
 use super::horizon::Horizon;
 use super::io::{Event, LINKS};
 use super::jobs::{Job, Jobs};
-use super::message::Place;
+use super::message::{Changes, Header, Message, Page, Payload, Pull};
 use super::metadata::Checkpoint;
+use super::place::Place;
 use super::record::Record;
 use super::resend::Received;
 use super::scope::Scope;
@@ -151,8 +151,8 @@ impl Puller {
         }
         for (node, link) in &mut self.0 {
             if !link.is_applying && link.resend_at(cx).is_none_or(|at| cx.now >= at) {
-                let payload = Payload::Pull(link.next_pull(cx));
-                cx.send(*node, Envelope { protocol: cx.protocol(*node), payload });
+                let payload = Payload::Pull(cx.header(*node), link.next_pull(cx));
+                cx.send(*node, Message::new(payload));
             }
         }
     }
@@ -162,11 +162,11 @@ impl Puller {
         cx: &mut Ctx,
         jobs: &mut Jobs,
         from: NodeId,
-        protocol: &Protocol,
+        header: &Header,
         changes: Changes,
     ) {
         let Changes { call, place, behind, records, known, ages } = changes;
-        if self.0.get_mut(&from).is_some_and(|link| link.accept(cx, from, protocol, call, &place, &records)) {
+        if self.0.get_mut(&from).is_some_and(|link| link.accept(cx, from, header, call, &records)) {
             records.into_iter().for_each(|(key, record)| jobs.push(Job::Merge { from, key, record }));
             jobs.push(Job::Advance { from, progress: Progress { place, behind, known, ages } });
         }
@@ -177,11 +177,11 @@ impl Puller {
         cx: &mut Ctx,
         jobs: &mut Jobs,
         from: NodeId,
-        protocol: &Protocol,
+        header: &Header,
         page: Page,
     ) {
         let Some(link) = self.0.get_mut(&from) else { return };
-        if !link.accept(cx, from, protocol, page.call, &page.place, &page.records) {
+        if !link.accept(cx, from, header, page.call, &page.records) {
             return;
         }
         cx.evicted.inherit(&page.evicted, &cx.known(&page.place.scope));
@@ -247,8 +247,7 @@ impl Puller {
         let Some(link) = self.finish_reply(from) else { return false };
         link.behind = None;
         if link.skipped.is_some() {
-            // A peer of an earlier release may start the next resynchronization at once, so pause after the
-            // last page.
+            // The peer may start the next resynchronization at once, so pause after the last page.
             link.last_sent = place.cursor.is_none().then_some(cx.now);
             link.resends = 0;
             link.ahead = Some(place);
@@ -309,7 +308,7 @@ impl Upstream {
         let _ = known.raise(cx.identity.epochs.current, VersionVector::COUNT_MAX);
         let policy = cx.config.policy().number();
         let wants_ages = self.ages_asked == Some(self.first_sent);
-        let is_skipping = Some(self.ahead.is_some());
+        let is_skipping = self.ahead.is_some();
         Pull { call: self.call, place, known, hold: true, policy, wants_ages, is_skipping }
     }
 
@@ -318,18 +317,13 @@ impl Upstream {
         &mut self,
         cx: &mut Ctx,
         from: NodeId,
-        protocol: &Protocol,
+        header: &Header,
         call: u64,
-        place: &Place,
         records: &[(Bytes, Record)],
     ) -> bool {
         let is_open = self.answered_call < call && call <= self.call;
-        if !is_open || self.is_applying || !cx.admit(from, protocol) {
+        if !is_open || self.is_applying || !cx.admit(from, header) {
             return false;
-        }
-        let header = protocol.header();
-        if header.is_none() && cx.identity.roster.add(place.store, from) {
-            cx.write_identity();
         }
         let mut furthest = None;
         for version in records.iter().flat_map(|(_, record)| &record.versions) {
@@ -340,13 +334,13 @@ impl Upstream {
         if let Some((by, store)) = furthest.filter(|(by, _)| *by > cx.config.drift_max) {
             cx.event(Event::Ahead { from, store, by });
         }
-        self.skew = header.and_then(|header| skew(cx, header.wall, self.first_sent)).unwrap_or(0);
+        self.skew = skew(cx, header.wall, self.first_sent).unwrap_or(0);
         self.answered_call = self.call;
         self.answered = Some(self.first_sent);
         self.last_sent = None;
         self.is_applying = true;
         self.is_obsolete = false;
-        self.received.begin(header.map(|header| header.boot));
+        self.received.begin(header.boot);
         true
     }
 

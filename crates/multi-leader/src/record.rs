@@ -1,5 +1,8 @@
 //! A key's versions, and how two sites' records merge.
 
+#[cfg(test)]
+mod laws;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_clocks::hybrid::HybridStamp;
 use quorate_clocks::{Dot, VersionVector};
@@ -24,17 +27,17 @@ pub struct Version {
 
 /// A key's current versions and causal context.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Record {
+pub(crate) struct Record {
     /// For each site, the sequence number up to which its writes to this key are reflected.
-    pub context: VersionVector,
+    pub(crate) context: VersionVector,
     /// The versions, sorted by dot. There are several after concurrent writes. Under last-writer-wins, a
     /// delete with the timestamp zero names the write that the other version has rewritten.
-    pub versions: Vec<Version>,
+    pub(crate) versions: Vec<Version>,
 }
 
 impl Record {
     /// Whether the record holds no value because the key was deleted.
-    pub fn is_removed(&self) -> bool {
+    pub(crate) fn is_removed(&self) -> bool {
         self.versions.iter().all(|version| version.value.is_none())
     }
 
@@ -47,7 +50,7 @@ impl Record {
     /// # Errors
     ///
     /// Fails, changing nothing, if the merged context has more sites than a version vector holds.
-    pub fn join(
+    pub(crate) fn join(
         &mut self,
         other: &Self,
         known: &VersionVector,
@@ -127,4 +130,14 @@ pub(crate) fn put_vector(out: &mut BytesMut, vector: &VersionVector) {
     let bytes = vector.to_bytes();
     out.put_u32_le(bytes.len() as u32);
     out.put_slice(&bytes);
+}
+
+pub(crate) fn put_bytes(out: &mut BytesMut, bytes: &Bytes) {
+    out.put_u32_le(bytes.len() as u32);
+    out.put_slice(bytes);
+}
+
+pub(crate) fn read_bytes(reader: &mut Reader) -> Result<Bytes, WireError> {
+    let length = reader.length()?;
+    reader.bytes(length)
 }

@@ -1,5 +1,5 @@
-//! Loads the indexes at startup. If they are corrupt or in storage format 1, rebuilds them from the records,
-//! which it migrates to format 2. The site does nothing else meanwhile.
+//! Loads the indexes at startup. If they are corrupt, rebuilds them from the records. The site does nothing
+//! else meanwhile.
 //!
 //! Unreadable index entries are deleted, so the stored counts disagree with the indexes until a rebuild has
 //! finished. That restarts the rebuild after a crash.
@@ -66,20 +66,13 @@ impl Recovery {
                 pass.saw_corruption = true;
             }
         }
-        let next = next_page(scanned);
-        let is_migrating = cx.identity.format_1_from.is_some();
-        if pass.keyspace == RECORDS && is_migrating {
-            let from = cx.identity.format_1_from.take();
-            cx.identity.format_1_from = next.clone().and(next.clone().max(from));
-            cx.write_identity();
-        }
-        match (next, pass.keyspace) {
+        match (next_page(scanned), pass.keyspace) {
             (Some(next), _) => scan(cx, pass, next),
             (None, CHANGES) => scan(cx, Pass { keyspace: REMOVED, ..pass }, Bytes::new()),
             (None, REMOVED) => {
                 let counted = (cx.index.len(), cx.index.tombstones());
                 let is_complete = counted == (cx.counts.keys, cx.counts.tombstones);
-                if !is_migrating && (pass.saw_corruption || !is_complete) {
+                if pass.saw_corruption || !is_complete {
                     cx.event(Event::MetadataDamaged { what: "the change index" });
                 }
                 if is_complete {
@@ -116,13 +109,7 @@ fn load(cx: &mut Ctx, keyspace: KeyspaceId, entry: &(Bytes, Bytes)) -> bool {
 }
 
 fn reindex(cx: &mut Ctx, repairs: &mut Repairs, pass: &mut Pass, (key, bytes): &(Bytes, Bytes)) {
-    let stored = if cx.identity.format_1_from.as_ref().is_some_and(|from| key >= from) {
-        let stored = Stored::decode_format_1(bytes.clone());
-        stored.inspect(|stored| cx.write_record(key, stored))
-    } else {
-        Stored::decode(key, bytes)
-    };
-    match (stored, cx.index.get(key)) {
+    match (Stored::decode(key, bytes), cx.index.get(key)) {
         (Some(Stored { change, record }), slot) if slot.is_none_or(|slot| slot.change == change) => {
             let is_removed = record.is_removed();
             if slot.is_none_or(|slot| slot.is_removed != is_removed) {

@@ -9,11 +9,11 @@ use quorate_core::{BootId, NodeId, Time};
 
 use super::context::{Ctx, Purpose};
 use super::entry::{Entry, State};
-use super::envelope::{Envelope, Payload, Protocol};
 use super::epochs::store_tag;
 use super::index::Stored;
 use super::io::Event;
 use super::jobs::{Job, Jobs};
+use super::message::{Message, Payload};
 use super::pull::Puller;
 use super::record::Record;
 use super::rewrite::Originals;
@@ -98,10 +98,7 @@ impl Repairs {
             self.asked.insert(node, (cx.now, keys.is_empty()));
             if !keys.is_empty() {
                 self.call += 1;
-                cx.send(
-                    node,
-                    Envelope { protocol: Protocol::V1, payload: Payload::Fetch { call: self.call, keys } },
-                );
+                cx.send(node, Message::new(Payload::Fetch { call: self.call, keys }));
             }
         }
     }
@@ -164,7 +161,7 @@ impl Repairs {
             let _ = record.context.merge(&known);
             records.push((key, record));
         }
-        cx.send_after_sync(to, Protocol::V1, Payload::Fetched { call, records });
+        cx.send_after_sync(to, Payload::Fetched { call, records });
     }
 
     /// Adds a peer's copy of a record. Returns whether that completes the repair.

@@ -2,7 +2,7 @@
 //!
 //! The sender answers it with a probe: an empty reply with an equivalent checkpoint. The probe queues behind
 //! the data, so the peer ignores it if the data arrives. If the data was lost, the peer pulls with the
-//! probe's checkpoint and gets the data again. This needs no bandwidth estimate and works with version 0.1.0.
+//! probe's checkpoint and gets the data again. This needs no bandwidth estimate.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -64,8 +64,8 @@ impl InFlight {
 
 impl Received {
     /// Notes whose reply is applied next.
-    pub(crate) fn begin(&mut self, boot: Option<u64>) {
-        if std::mem::replace(&mut self.boot, boot) != boot {
+    pub(crate) fn begin(&mut self, boot: u64) {
+        if self.boot.replace(boot) != Some(boot) {
             self.changes.clear();
         }
     }

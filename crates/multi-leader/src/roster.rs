@@ -10,8 +10,8 @@ use quorate_core::{NodeId, StoreId};
 use quorate_storage::internal::restored::Rename;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::envelope::{Header, VALUE_MAX};
 use super::epochs::store_tag;
+use super::message::{Header, VALUE_MAX};
 
 /// The stores that this site has met, directly or through other sites.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -31,7 +31,7 @@ pub(crate) enum Admission {
         has_new_members: bool,
     },
     /// The header has no roster, and its witness is unknown. The peer sends its roster once it sees that the
-    /// digests differ.
+    /// digests differ. An outdated peer also stays undecided, until it pulls after its upgrade.
     Undecided,
     OtherCluster,
 }
@@ -42,6 +42,8 @@ struct Peer {
     is_admitted: bool,
     /// Whether the operator allows it to be of another cluster.
     may_merge: bool,
+    /// Whether its last pull was from a release that is too old. Its replies may not show that.
+    is_outdated: bool,
     /// The digest of its roster.
     digest: Option<u64>,
 }
@@ -105,27 +107,29 @@ impl Peers {
         self.0.get_mut(&node).map(|peer| peer.may_merge = true)
     }
 
+    pub(crate) fn set_outdated(&mut self, node: NodeId, is_outdated: bool) {
+        self.0.entry(node).and_modify(|peer| peer.is_outdated = is_outdated);
+    }
+
     pub(crate) fn expel(&mut self, node: NodeId) {
         self.0.entry(node).and_modify(|peer| peer.is_admitted = false);
     }
 
-    /// Checks a sender, and merges its roster if it is admitted. Protocol version 1 has no header to check.
+    /// Checks a sender, and merges its roster if it is admitted.
     pub(crate) fn admit(
         &mut self,
         roster: &mut Roster,
         own: NodeId,
         from: NodeId,
-        header: Option<&Header>,
+        header: &Header,
     ) -> Admission {
         let Some(peer) = self.0.get_mut(&from) else { return Admission::Undecided };
-        peer.digest = header.map(|header| header.digest);
+        peer.digest = Some(header.digest);
         peer.is_admitted = false;
-        if header
-            .is_some_and(|header| header.roster.is_empty() && !roster.members.contains_key(&header.witness))
-        {
+        if peer.is_outdated || header.roster.is_empty() && !roster.members.contains_key(&header.witness) {
             return Admission::Undecided;
         }
-        let theirs = header.map_or(&[][..], |header| &header.roster);
+        let theirs = &header.roster;
         if !std::mem::take(&mut peer.may_merge) && roster.is_other_cluster(own, from, theirs) {
             return Admission::OtherCluster;
         }

@@ -8,6 +8,9 @@
 //! no version vector that the peer could adopt, and they go back to the withheld change once no record is
 //! withheld any more.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -19,13 +22,13 @@ use quorate_storage::internal::outbox::{next_page, number_key};
 
 use super::audit::Audit;
 use super::context::{Ctx, Purpose};
-use super::envelope::{Changes, Page, Payload, Protocol, Pull};
 use super::epochs::probe_mark;
 use super::horizon::ages;
 use super::index::{IndexCorrupt, Stored};
 use super::io::{CHANGES, RECORDS};
-use super::message::Place;
+use super::message::{Changes, Page, Payload, Pull};
 use super::oversized::Oversized;
+use super::place::Place;
 use super::pull::Puller;
 use super::record::Record;
 use super::repair::Repairs;
@@ -45,8 +48,8 @@ pub(crate) struct Server {
 #[derive(Clone, Debug)]
 struct Downstream {
     pull: Pull,
-    /// The peer's process incarnation; `None` if it speaks protocol version 1.
-    boot: Option<u64>,
+    /// The peer's process incarnation.
+    boot: u64,
     last_pull: Time,
     /// When an empty reply is due; `None` once the pull is answered.
     due: Option<Time>,
@@ -129,7 +132,7 @@ impl Server {
         self.oversized.forget(key);
     }
 
-    pub(crate) fn on_pull(&mut self, cx: &mut Ctx, from: NodeId, protocol: &Protocol, mut pull: Pull) {
+    pub(crate) fn on_pull(&mut self, cx: &mut Ctx, from: NodeId, boot: u64, mut pull: Pull) {
         let Some(scope) = cx.config.links.get(&from) else { return };
         if pull.place.as_ref().is_some_and(|place| !place.scope.includes(scope)) {
             // The filter was widened, and the vector says nothing about the added keys.
@@ -138,7 +141,6 @@ impl Server {
         let is_valid =
             |place: &Place| is_provisional(cx, place) || cx.identity.epochs.holds(place, cx.counts.changes);
         pull.place.take_if(|place| place.scope != *scope || !is_valid(place));
-        let boot = protocol.header().map(|header| header.boot);
         let mut is_page_due = false;
         let mut has_waited = false;
         let mut in_flight = InFlight::default();
@@ -149,7 +151,7 @@ impl Server {
                 // On a slow disk, a reply that restarted with each pull would never finish.
                 _ if peer.is_reading => return,
                 Repeat::Ignore => return,
-                Repeat::Probe => return probe(cx, from, boot, pull),
+                Repeat::Probe => return probe(cx, from, pull),
                 Repeat::Answer => {}
             }
             let is_repeated = progress(&peer.pull.place) == progress(&pull.place);
@@ -206,7 +208,7 @@ impl Server {
         }
         // While a key is left out, a resynchronization does not make the peer's vector grow, and would repeat
         // forever.
-        let can_learn = !is_provisional(cx, &place) && peer.pull.is_skipping != Some(true);
+        let can_learn = !is_provisional(cx, &place) && !peer.pull.is_skipping;
         let lacks_unlisted = || can_learn && !peer.pull.known.descends(&cx.evicted.unlisted.meet(&known));
         if place.cursor.is_none() && (place.position < last_evicted || lacks_unlisted()) {
             // The peer may hold keys whose tombstones are evicted here, so it must resynchronize.
@@ -288,7 +290,7 @@ impl Server {
             reply.place.position = left_out - 1;
             reply.is_complete = false;
         }
-        let is_copy = |change| peer.boot.is_some_and(|boot| puller.is_copy(to, boot, change));
+        let is_copy = |change| puller.is_copy(to, peer.boot, change);
         // An evicted delete cannot beat an earlier put that arrives later. So a peer that has applied both
         // may still hold the value, and always gets the tombstone.
         let is_needed = |Stored { change, record }: &Stored| {
@@ -330,14 +332,13 @@ impl Server {
         if is_resyncing && is_complete && records.is_empty() {
             return self.read_page(cx, to, call, place);
         }
-        let protocol = self.finish_reply(cx, to, &mut place, &records, is_resyncing);
+        self.finish_reply(cx, to, &mut place, &records, is_resyncing);
         let is_partial = is_provisional(cx, &place);
         let known = (is_complete && !is_resyncing && !is_partial).then_some(known);
         let behind = last.saturating_sub(place.position) + u64::from(is_partial);
         cx.send_after_sync(
             to,
-            protocol,
-            Payload::Changes(Changes { call, place, behind, records, known, ages }),
+            Payload::Changes(cx.header(to), Changes { call, place, behind, records, known, ages }),
         );
     }
 
@@ -403,24 +404,24 @@ impl Server {
         if let Some(key) = oversized.or(corrupt) {
             if key == from {
                 place.cursor = Some(keys::after(&key));
-                let is_skipped = peer.pull.is_skipping.is_some() && peer.skip(cx, &mut place, 0);
+                let is_skipped = peer.skip(cx, &mut place, 0);
                 return if is_skipped { self.read_page(cx, to, call, place) } else { self.drop_pull(to) };
             }
             place.cursor = Some(key);
         }
-        let protocol = self.finish_reply(cx, to, &mut place, &records, false);
+        self.finish_reply(cx, to, &mut place, &records, false);
         // Each page carries it, because a tombstone ahead of the cursor may have been evicted since the
         // first.
-        let evicted = cx.evicted.all.clone();
+        let evicted = cx.evicted.all.iter().filter(|(origin, _)| known.get(*origin) > 0);
+        let evicted = VersionVector::from_counts(evicted).expect("a part of a vector fits in a vector");
         let is_partial = is_provisional(cx, &place);
         cx.send_after_sync(
             to,
-            protocol,
-            Payload::Page(Page { call, place, from, records, known, evicted, is_partial }),
+            Payload::Page(cx.header(to), Page { call, place, from, records, known, evicted, is_partial }),
         );
     }
 
-    /// Records that a reply is ready and marks its checkpoint. Returns the protocol version to send it in.
+    /// Records that a reply is ready and marks its checkpoint.
     fn finish_reply(
         &mut self,
         cx: &Ctx,
@@ -428,17 +429,16 @@ impl Server {
         place: &mut Place,
         records: &[(Bytes, Record)],
         is_page_due: bool,
-    ) -> Protocol {
+    ) {
         let epochs = &cx.identity.epochs;
         place.store = epochs
             .resume_position(place)
             .map_or(epochs.mark(cx.counts.changes), |resume| epochs.provisional_mark(resume));
-        let Some(peer) = self.peers.get_mut(&to) else { return Protocol::V1 };
+        let Some(peer) = self.peers.get_mut(&to) else { return };
         peer.due = None;
         peer.is_reading = false;
         peer.is_page_due = is_page_due;
         peer.in_flight.sent(cx.now, records);
-        reply_protocol(cx, to, peer.boot)
     }
 
     /// Returns the peer if it still waits for this read. A pull from another checkpoint makes earlier reads
@@ -486,17 +486,12 @@ impl Downstream {
 }
 
 /// Answers a repeated pull without data. See [`resend`](super::resend).
-fn probe(cx: &mut Ctx, to: NodeId, boot: Option<u64>, Pull { call, place, .. }: Pull) {
+fn probe(cx: &mut Ctx, to: NodeId, Pull { call, place, .. }: Pull) {
     let Some(mut place) = place.or_else(|| first_place(cx, to)) else { return };
     place.store = probe_mark(place.store);
     let behind = cx.counts.changes.saturating_sub(place.position);
     let changes = Changes { call, place, behind, records: Vec::new(), known: None, ages: Vec::new() };
-    cx.send_after_sync(to, reply_protocol(cx, to, boot), Payload::Changes(changes));
-}
-
-/// A reply uses the version of its pull. Only version 1 has no `boot`.
-fn reply_protocol(cx: &Ctx, to: NodeId, boot: Option<u64>) -> Protocol {
-    if boot.is_some() { cx.protocol(to) } else { Protocol::V1 }
+    cx.send_after_sync(to, Payload::Changes(cx.header(to), changes));
 }
 
 fn first_place(cx: &Ctx, to: NodeId) -> Option<Place> {

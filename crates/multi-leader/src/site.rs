@@ -22,6 +22,7 @@ use super::error::Error;
 use super::io::{CHANGES, Context, Event, LINKS, LONG, RECORDS, REMOVED, Recovered, Reply, Request, Seen};
 use super::node::Node;
 use super::status::Status;
+use super::upgrade::upgrade;
 
 /// The default transport protocol ID of a [`Site`].
 pub const MULTI_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0022);
@@ -58,8 +59,8 @@ impl Site {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future leaves no node running. A storage read already on a blocking thread finishes, then
-    /// releases the storage.
+    /// Dropping the future leaves no node running. A read or [conversion](crate::protocol::upgrade) of the
+    /// storage that is already on a blocking thread finishes, then releases the storage.
     ///
     /// # Errors
     ///
@@ -91,15 +92,18 @@ impl Site {
         let limits =
             [("record_bytes_max", config.record_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
         let cluster = transport.local().cluster;
-        let adopting = transport.adopted_cluster();
+        let checked = config.clone();
+        let read = move |storage: &mut dyn Storage| {
+            upgrade(storage, &checked)?;
+            Ok(Recovered::read(storage)?)
+        };
         let new = |mut recovered: Recovered, boot| {
-            let name = ClusterName::check(&recovered.states, cluster, adopting)?;
             quorate_storage::internal::restored::start_in(&mut recovered.states, cluster);
             let mut node = Node::new(config, &recovered, boot, Time::ZERO)?;
             node.set_message_bytes_max(transport.body_max());
-            Ok((node, name))
+            Ok(node)
         };
-        let ((core, name), storage) = open(&*transport, node, &limits, storage, Recovered::read, new).await?;
+        let (core, name, storage) = open(&*transport, node, &limits, storage, read, new).await?;
         let running =
             start_driver(core, name, storage, transport, protocol, Box::new(observer), requests_max)?;
         Ok(Self(Arc::new(running)))

@@ -10,11 +10,11 @@ use quorate_storage::io::{ReadId, Urgency};
 use super::config::Config;
 use super::election::Candidacy;
 use super::entry::{Epoch, Mark};
-use super::envelope::{Envelope, Payload, compat};
 use super::error::Error;
-use super::format::Migration;
-use super::io::{Event, Output, Reply, RequestId, STATE_EPOCH, STATE_GROUP, STATE_SYNC};
+use super::format::{STATE_EPOCH, STATE_GROUP, STATE_SYNC};
+use super::io::{Event, Output, Reply, RequestId};
 use super::log::Log;
+use super::message::{Message, Payload};
 use super::metadata::{EpochState, Group};
 use super::moment::Moment;
 use super::stored_log::StoredLog;
@@ -35,8 +35,6 @@ pub(crate) struct Ctx {
     pub(crate) state: EpochState,
     pub(crate) group: Group,
     pub(crate) sync: SyncState,
-    /// While this is set, the node ignores messages and holds requests back.
-    pub(crate) migration: Option<Migration>,
     pub(crate) role: Role,
     /// The node sends nothing in an epoch until the epoch is durable.
     pub(crate) is_epoch_durable: bool,
@@ -98,8 +96,6 @@ pub(crate) enum Purpose {
     Repair,
     /// The record and checksum of a key under repair.
     Recheck,
-    /// A page in format 1.
-    Migrate,
     /// A client's read.
     Client(RequestId),
     /// A page of unusable data to erase.
@@ -186,8 +182,7 @@ impl Ctx {
 
     pub(crate) fn send_on(&mut self, urgency: Urgency, to: NodeId, payload: Payload) {
         let EpochState { history, epoch, .. } = self.state;
-        let message =
-            compat::encode(Envelope { history, store: self.store, boot: self.boot, epoch, payload });
+        let message = Message { history, store: self.store, boot: self.boot, epoch, payload };
         self.out.push(Output::Send { to, message, urgency });
     }
 
@@ -256,9 +251,9 @@ impl Ctx {
         self.out.flush();
     }
 
-    /// Drops the oldest entries, unless a rollback or the migration is reading the log.
+    /// Drops the oldest entries, unless a rollback is reading the log.
     pub(crate) fn compact_while(&mut self, is_too_long: impl Fn(&Log) -> bool) {
-        if !self.is_rolling_back && self.migration.is_none() {
+        if !self.is_rolling_back {
             self.log.compact_while(&mut self.out, is_too_long);
         }
     }

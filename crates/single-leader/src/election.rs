@@ -11,10 +11,10 @@ use quorate_core::{NodeId, StoreId, Time};
 
 use super::context::{Ctx, Role};
 use super::entry::{Epoch, Mark, NUMBER_MAX};
-use super::envelope::{Payload, Position, first_call};
 use super::error::Error;
 use super::followers::Followers;
 use super::io::{Promotion, RequestId};
+use super::message::{Payload, Position, first_call};
 use super::metadata::Restore;
 use super::moment::Moment;
 use super::pull::Puller;

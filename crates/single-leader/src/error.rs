@@ -56,8 +56,8 @@ pub enum Error {
         limit: usize,
     },
     /// The required freshness was not confirmed in time: the node was unhealthy, a follower was waiting for
-    /// the leader, or the leader for confirmation that it still leads. A request also waits while the storage
-    /// is migrated, and a write while a restarted leader checks its log with its peers.
+    /// the leader, or the leader for confirmation that it still leads. A write also waits while a
+    /// restarted leader checks its log with its peers.
     #[error(
         "timed out confirming that this node is up to date; nothing was changed, so retry or use another node"
     )]

@@ -11,10 +11,10 @@ use quorate_storage::io::ReadId;
 
 use super::context::{Ctx, Purpose};
 use super::entry::Mark;
-use super::envelope::{Entries, Payload, Pull};
-use super::format::read_segment;
-use super::io::{Event, LOG};
+use super::format::{LOG, read_segment};
+use super::io::Event;
 use super::log::{Log, batch};
+use super::message::{Entries, Payload, Pull};
 use super::moment::Moment;
 
 /// The nodes that have pulled in this epoch.
@@ -42,8 +42,6 @@ pub(crate) struct Follower {
     /// The ID and arrival of the oldest pull whose reads still wait for this node's leadership to be
     /// confirmed.
     unconfirmed: Option<(u64, Moment)>,
-    /// Whether it runs a release that does not understand [`Entries::confirmed_call`].
-    needs_age: bool,
     reading: Option<ReadId>,
     /// The request that the last batch answered, its position and the time, until the peer has had a reply
     /// since.
@@ -161,15 +159,7 @@ impl Followers {
     }
 
     /// Records a pull that acknowledges this node's log up to `matched`.
-    pub(crate) fn on_pull(
-        &mut self,
-        cx: &Ctx,
-        from: NodeId,
-        boot: BootId,
-        pull: Pull,
-        matched: u64,
-        needs_age: bool,
-    ) {
+    pub(crate) fn on_pull(&mut self, cx: &Ctx, from: NodeId, boot: BootId, pull: Pull, matched: u64) {
         let Pull { call, after, is_caught_up, witness, hold, heard, .. } = pull;
         let now = cx.moment();
         let new = || Follower { boot, first_pull: now, answered: (0, now), ..Follower::default() };
@@ -196,7 +186,6 @@ impl Followers {
         peer.last_pull = cx.now;
         peer.is_caught_up = is_caught_up;
         peer.witness = witness;
-        peer.needs_age = needs_age;
         if !hold {
             self.confirm(cx, now);
         }
@@ -261,7 +250,7 @@ impl Followers {
         let mut confirmed_call = None;
         if age == 0 {
             peer.unconfirmed = None;
-        } else if pending.is_urgent && !peer.needs_age {
+        } else if pending.is_urgent {
             // A read waits for this reply, and an age is too short if this node's clock has stopped.
             age = u64::MAX;
             confirmed_call = peer.unconfirmed.take_if(|(_, at)| Some(*at) <= confirmed).map(|(call, _)| call);

@@ -1,4 +1,4 @@
-//! Storage format 2: record checksums, log segments and the migration from format 1.
+//! Storage format 2: the keyspaces, record checksums and log segments.
 //!
 //! A record's checksum is stored under the same key in a second keyspace. [`RECORDS`] so holds the plain
 //! values, and a record that is missing or under a corrupt key is detected. The log entries of a batch share
@@ -7,14 +7,37 @@
 use std::collections::VecDeque;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_storage::error::WireError;
 use quorate_storage::internal::checksum::{Location, TRAILER_BYTES};
-use quorate_storage::internal::outbox::{Read, key_number, next_page, number_key};
+use quorate_storage::internal::outbox::{Read, key_number, number_key};
 use quorate_storage::internal::wire::{Reader, ReaderExt};
-use quorate_storage::{Key, KeyspaceId, Scanned, Write};
+use quorate_storage::{Key, KeyspaceId, StateName, Write};
 
-use super::context::{Ctx, Purpose};
-use super::io::{CHECKSUMS, LOG, RECORDS, STAGED, STATE_FORMAT};
+/// The storage keyspace that holds the application's keys and values, unmodified.
+///
+/// Their checksums are in another keyspace. A direct read is not verified, and a direct write is reported as
+/// corruption.
+pub const RECORDS: KeyspaceId = KeyspaceId::new(0);
+/// The log segments, each under the big-endian index of its last entry.
+pub(crate) const LOG: KeyspaceId = KeyspaceId::new(1);
+/// The checksum of each record, under the record's key.
+pub(crate) const CHECKSUMS: KeyspaceId = KeyspaceId::new(2);
+/// The changes of a rollback or state transfer that are not installed yet, under their keys.
+pub(crate) const STAGED: KeyspaceId = KeyspaceId::new(3);
+/// The keys that wait for repair, with empty values. An obsolete entry costs only a read.
+pub(crate) const CORRUPT: KeyspaceId = KeyspaceId::new(4);
+
+/// The cluster instance, the epoch and its leader.
+pub(crate) const STATE_EPOCH: StateName = StateName(0x100);
+/// Where the log begins.
+pub(crate) const STATE_BASE: StateName = StateName(0x101);
+/// How far the node is from being caught up.
+pub(crate) const STATE_SYNC: StateName = StateName(0x102);
+/// How far the conversion from format 1 has come; empty when it is complete.
+pub(crate) const STATE_FORMAT: StateName = StateName(0x103);
+/// The store ID, the restore state and the leader's settings.
+pub(crate) const STATE_GROUP: StateName = StateName(0x104);
+/// The node that the storage belongs to.
+pub(crate) const STATE_OWNER: StateName = StateName(0x1ff);
 
 /// The writes that set or remove a record and its checksum.
 pub(crate) fn record_writes(key: Bytes, record: Option<Bytes>) -> [Write; 2] {
@@ -40,7 +63,7 @@ impl Unverified {
         [record, Write::Record { key: Key::new(CHECKSUMS, key), record: Some(Bytes::from_static(&MARKER)) }]
     }
 
-    /// Stages the marker, followed by the record as a change. Release 0.1.2 takes that for a corrupt change.
+    /// Stages the marker, followed by the record as a change.
     pub(crate) fn staged_write(&self, key: Bytes) -> Write {
         let body = [&MARKER[..], &encode_change(self.record.as_deref())].concat();
         let record = Some(Location::record(CHECKSUMS, &key).protect(&body));
@@ -157,61 +180,13 @@ impl Segments {
     }
 }
 
-/// The first key that is still in format 1. The log is migrated first, then the records.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Migration {
-    pub(crate) keyspace: KeyspaceId,
-    pub(crate) from: Bytes,
-}
-
-impl Migration {
-    pub(crate) const START: Self = Self { keyspace: LOG, from: Bytes::new() };
-
-    pub(crate) fn encode(migration: Option<&Self>) -> Vec<u8> {
-        migration.map_or_else(Vec::new, |next| [&[u8::from(next.keyspace == LOG)], &next.from[..]].concat())
-    }
-
-    pub(crate) fn decode(bytes: Bytes) -> Result<Option<Self>, WireError> {
-        let mut reader = Reader::new(bytes);
-        if reader.is_empty() {
-            return Ok(None);
-        }
-        let keyspace = if reader.flag("keyspace")? { LOG } else { RECORDS };
-        Ok(Some(Self { keyspace, from: reader.rest() }))
-    }
-}
-
-/// Stores the migration's position and reads its next page. Returns whether it is complete.
-pub(crate) fn migrate(cx: &mut Ctx) -> bool {
-    cx.out.write_state(STATE_FORMAT, &Migration::encode(cx.migration.as_ref()));
-    let Some(Migration { keyspace, from }) = cx.migration.clone() else { return true };
-    cx.read(Purpose::Migrate, Read::Scan(keyspace, from), PAGE_BYTES);
-    false
-}
-
-/// Converts a page. Call [`migrate`] next, so that the same atomic batch holds the new position.
-pub(crate) fn migrate_page(cx: &mut Ctx, page: Scanned) {
-    let Some(Migration { keyspace, .. }) = cx.migration else { return };
-    cx.migration = match next_page(&page) {
-        Some(from) => Some(Migration { keyspace, from }),
-        None => (keyspace == LOG).then(|| Migration { keyspace: RECORDS, from: Bytes::new() }),
-    };
-    for (key, value) in page.records {
-        if keyspace == RECORDS {
-            cx.out.write(checksum_write(key, Some(&value)));
-        } else if let Some(index) = key_number(&key) {
-            cx.out.write(segment_write(index, &[value]));
-        }
-    }
-}
-
-fn checksum_write(key: Bytes, value: Option<&[u8]>) -> Write {
+pub(crate) fn checksum_write(key: Bytes, value: Option<&[u8]>) -> Write {
     let record = value.map(|value| Bytes::copy_from_slice(&Location::record(RECORDS, &key).trailer(value)));
     Write::Record { key: Key::new(CHECKSUMS, key), record }
 }
 
 /// Each entry follows its length (4 bytes), and the checksum comes last.
-fn segment_write(last: u64, entries: &[Bytes]) -> Write {
+pub(crate) fn segment_write(last: u64, entries: &[Bytes]) -> Write {
     let bytes: usize = entries.iter().map(|entry| 4 + entry.len()).sum();
     let key = number_key(last);
     let mut segment = BytesMut::with_capacity(bytes + TRAILER_BYTES);
@@ -229,7 +204,6 @@ fn removal(index: u64) -> Write {
 
 /// A segment is closed at this size. With its last entry it usually still fits in a 16 KiB page.
 const SEGMENT_BYTES: usize = 14 << 10;
-const PAGE_BYTES: usize = 1 << 20;
 /// The checksum of an [`Unverified`] key. Its length makes it match no record.
 const MARKER: [u8; TRAILER_BYTES + 1] = [0; TRAILER_BYTES + 1];
 
@@ -288,9 +262,6 @@ mod tests {
         #[test]
         fn any_bytes_decode_exactly_or_are_rejected(bytes in bytes()) {
             prop_assert_eq!(read_segment(&number_key(1), &bytes), None);
-            if let Ok(migration) = Migration::decode(bytes.clone()) {
-                prop_assert_eq!(Migration::encode(migration.as_ref()), bytes);
-            }
         }
     }
 }

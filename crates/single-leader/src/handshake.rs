@@ -6,7 +6,7 @@ use quorate_core::{BootId, NodeId, StoreId, Time};
 
 use super::context::Ctx;
 use super::entry::Mark;
-use super::envelope::{HandshakeId, Hello, Payload};
+use super::message::{HandshakeId, Hello, Payload};
 use super::metadata::Settings;
 
 /// What is known about each peer, across epochs.
@@ -22,10 +22,10 @@ struct Peer {
     /// The incarnation that has answered the handshake.
     answered: Option<BootId>,
     ask_at: Time,
-    /// Its settings, if it reports them.
+    /// The settings in its [`Hello`].
     settings: Option<Settings>,
-    /// What that incarnation has announced in its [`Hello`].
-    has_extensions: bool,
+    /// The incarnation whose answer has shown that its release is too old.
+    rejected: Option<BootId>,
     /// Its newest entry when it answered the handshake.
     last: Mark,
     /// The last entry that it has acknowledged to this node as the leader of the current epoch.
@@ -70,31 +70,31 @@ impl Handshakes {
     }
 
     pub(crate) fn hello(&self, cx: &Ctx, to: NodeId) -> Hello {
-        Hello::V2 {
+        Hello {
             last: cx.log.last().max(cx.state.floor),
             acknowledged: self.peers.get(&to).map_or(Mark::ZERO, |peer| peer.acknowledged),
             leader: cx.state.leader,
             settings: Settings::of(&cx.config),
-            has_extensions: true,
         }
     }
 
-    pub(crate) fn complete(
-        &mut self,
-        from: NodeId,
-        boot: BootId,
-        last: Mark,
-        settings: Option<Settings>,
-        has_extensions: bool,
-    ) {
+    pub(crate) fn complete(&mut self, from: NodeId, boot: BootId, last: Mark, settings: Settings) {
         let peer = self.peers.entry(from).or_default();
-        (peer.answered, peer.settings, peer.last) = (Some(boot), settings, last);
-        peer.has_extensions = has_extensions;
+        peer.answered = Some(boot);
+        peer.settings = Some(settings);
+        peer.last = last;
     }
 
-    /// Returns `None` until this incarnation of the peer has answered.
-    pub(crate) fn has_extensions(&self, node: NodeId, boot: BootId) -> Option<bool> {
-        self.peers.get(&node).filter(|peer| peer.answered == Some(boot)).map(|peer| peer.has_extensions)
+    pub(crate) fn has_answered(&self, node: NodeId, boot: BootId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.answered == Some(boot))
+    }
+
+    pub(crate) fn reject(&mut self, node: NodeId, boot: BootId) {
+        self.peers.entry(node).or_default().rejected = Some(boot);
+    }
+
+    pub(crate) fn is_rejected(&self, node: NodeId, boot: BootId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.rejected == Some(boot))
     }
 
     /// How many peers have answered since this node started.

@@ -1,4 +1,4 @@
-//! Requests that wait for the migration, or for a restarted leader to resume.
+//! Requests that wait for a restarted leader to resume.
 
 use std::collections::VecDeque;
 
@@ -72,6 +72,6 @@ impl Call {
     }
 
     fn must_wait(&self, cx: &Ctx) -> bool {
-        cx.migration.is_some() || self.is_write() && (cx.is_unverified || cx.is_restored_leader())
+        self.is_write() && (cx.is_unverified || cx.is_restored_leader())
     }
 }

@@ -4,17 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, StoreId, Time};
-use quorate_storage::internal::outbox::{key_number, next_page};
-use quorate_storage::internal::restored;
 use quorate_storage::io::{Finished, Urgency, Work};
-use quorate_storage::{KeyspaceId, StateName, Storage, StorageError, Tenant};
 
 use super::config::Acknowledge;
-use super::entry::{Change, Epoch, Mark, epoch};
+use super::entry::{Change, Epoch, Mark};
 use super::error::Error;
-use super::format::read_segment;
 use super::message::Message;
-use super::metadata::Metadata;
 
 /// An input to the sans-IO [`Node`](crate::protocol::Node).
 #[derive(Clone, Debug)]
@@ -266,88 +261,3 @@ pub enum Event {
         field: &'static str,
     },
 }
-
-/// The stored state from which a node starts.
-#[derive(Clone, Debug, Default)]
-pub struct Recovered {
-    /// The store ID.
-    pub store: StoreId,
-    /// All metadata entries.
-    pub states: Vec<(StateName, Bytes)>,
-    /// Index, epoch and length of each entry of the log.
-    pub log: Vec<(u64, Epoch, usize)>,
-}
-
-impl Recovered {
-    /// Reads the startup state, scanning the whole log.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the storage cannot be read, belongs to another replication style or is an unfinished restore,
-    /// or if its metadata or log is corrupt.
-    pub fn read(storage: &dyn Storage) -> Result<Self, StorageError> {
-        let quorate_storage::Recovered { store, states } = storage.recover()?;
-        Tenant::SingleLeader.check(&states)?;
-        restored::source(&states)?;
-        let mut recovered = Self { store, states, log: Vec::new() };
-        let Metadata { migration, .. } =
-            Metadata::read(&recovered).map_err(|error| StorageError::Damaged {
-                what: "the metadata".to_owned(),
-                reason: format!("{error}; it may also be from a newer version"),
-            })?;
-        let format_1 = migration.filter(|next| next.keyspace == LOG).map(|next| next.from);
-        let mut from = Bytes::new();
-        loop {
-            let scanned = storage.scan(LOG, &from, SCAN_BYTES)?;
-            for (key, stored) in &scanned.records {
-                let damaged = |reason: &str| StorageError::Damaged {
-                    what: format!("log entry {}", key.escape_ascii()),
-                    reason: format!("{reason}; rejoin with empty storage or restore a backup"),
-                };
-                let entries = match &format_1 {
-                    Some(first) if key >= first => key_number(key).map(|index| vec![(index, stored.clone())]),
-                    _ => read_segment(key, stored),
-                };
-                for (index, entry) in entries.ok_or_else(|| damaged("its key or checksum is wrong"))? {
-                    let epoch = epoch(&entry).map_err(|error| damaged(&error.to_string()))?;
-                    recovered.log.push((index, epoch, entry.len()));
-                }
-            }
-            let Some(next) = next_page(&scanned) else { return Ok(recovered) };
-            from = next;
-        }
-    }
-
-    pub(crate) fn state(&self, name: StateName) -> Option<&Bytes> {
-        self.states.iter().find(|(other, _)| *other == name).map(|(_, value)| value)
-    }
-}
-
-/// The storage keyspace that holds the application's keys and values, unmodified.
-///
-/// Their checksums are in another keyspace. A direct read is not verified, and a direct write is reported as
-/// corruption.
-pub const RECORDS: KeyspaceId = KeyspaceId::new(0);
-/// The log segments, each under the big-endian index of its last entry.
-pub(crate) const LOG: KeyspaceId = KeyspaceId::new(1);
-/// The checksum of each record, under the record's key.
-pub(crate) const CHECKSUMS: KeyspaceId = KeyspaceId::new(2);
-/// The changes of a rollback or state transfer that are not installed yet, under their keys.
-pub(crate) const STAGED: KeyspaceId = KeyspaceId::new(3);
-/// The keys that wait for repair, with empty values. An obsolete entry costs only a read.
-pub(crate) const CORRUPT: KeyspaceId = KeyspaceId::new(4);
-
-/// The cluster instance, the epoch and its leader.
-pub(crate) const STATE_EPOCH: StateName = StateName(0x100);
-/// Where the log begins.
-pub(crate) const STATE_BASE: StateName = StateName(0x101);
-/// How far the node is from being caught up.
-pub(crate) const STATE_SYNC: StateName = StateName(0x102);
-/// The position of the migration from format 1; empty when it is complete.
-pub(crate) const STATE_FORMAT: StateName = StateName(0x103);
-/// The store ID, the restore state and the leader's settings.
-pub(crate) const STATE_GROUP: StateName = StateName(0x104);
-/// The node that the storage belongs to.
-pub(crate) const STATE_OWNER: StateName = StateName(0x1ff);
-
-const SCAN_BYTES: usize = 1 << 20;

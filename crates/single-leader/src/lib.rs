@@ -10,7 +10,6 @@ pub mod config;
 mod context;
 mod election;
 mod entry;
-mod envelope;
 mod error;
 mod followers;
 mod format;
@@ -28,6 +27,7 @@ pub mod protocol;
 mod pull;
 mod reads;
 mod records;
+mod recovered;
 mod repair;
 #[cfg(feature = "driver")]
 mod replica;
@@ -38,7 +38,7 @@ mod stored_log;
 mod sync_state;
 mod tentative;
 mod transfer;
-pub mod wire;
+mod upgrade;
 mod writes;
 
 pub use config::{Acknowledge, Config, Start};

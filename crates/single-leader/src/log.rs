@@ -11,22 +11,22 @@ use super::entry::{Epoch, Mark, put_epoch, put_mark, read_epoch, read_mark, read
 
 /// The start of an epoch in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Run {
+pub(crate) struct Run {
     /// The epoch.
-    pub epoch: Epoch,
+    pub(crate) epoch: Epoch,
     /// The index of its first entry.
-    pub first: u64,
+    pub(crate) first: u64,
 }
 
 /// The compacted prefix of a log, whose effects remain only in the records.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Base {
+pub(crate) struct Base {
     /// The last compacted entry; [`Mark::ZERO`] if there is none.
-    pub mark: Mark,
+    pub(crate) mark: Mark,
     /// The total size of the compacted entries in bytes.
-    pub offset: u64,
+    pub(crate) offset: u64,
     /// The latest 64 epochs of the compacted entries.
-    pub runs: Vec<Run>,
+    pub(crate) runs: Vec<Run>,
 }
 
 #[derive(Clone, Debug, Default)]

@@ -3,29 +3,27 @@
 use std::collections::BTreeSet;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_core::{NodeId, StoreId};
-use quorate_storage::Write;
+use quorate_core::{NodeId, Outcome, StoreId};
 use quorate_storage::error::{InvalidConfig, WireError};
 use quorate_storage::internal::checksum::Location;
 use quorate_storage::internal::owner;
 use quorate_storage::internal::wire::Reader;
+use quorate_storage::{StateName, StorageError};
 
 use super::config::{Acknowledge, Config};
 use super::entry::{Epoch, Mark, put_epoch, put_mark, read_epoch, read_mark};
-use super::format::Migration;
-use super::io::{Recovered, STATE_BASE, STATE_EPOCH, STATE_FORMAT, STATE_GROUP, STATE_OWNER, STATE_SYNC};
-use super::log::{Base, Log, read_base};
+use super::format::{STATE_BASE, STATE_EPOCH, STATE_FORMAT, STATE_GROUP, STATE_OWNER, STATE_SYNC};
+use super::log::{Base, Log, put_base, read_base};
 use super::sync_state::SyncState;
 
-/// The metadata of format 1 or 2.
+/// The metadata entries, which a node writes together at its first start.
 pub(crate) struct Metadata {
-    owner: Option<Bytes>,
-    base: Base,
+    /// The entry that names the node.
+    pub(crate) owner: Bytes,
+    pub(crate) base: Base,
     pub(crate) state: EpochState,
     pub(crate) sync: SyncState,
-    /// `None` in format 1 and in new storage.
-    pub(crate) group: Option<Group>,
-    pub(crate) migration: Option<Migration>,
+    pub(crate) group: Group,
 }
 
 /// What a node knows about its place in the group.
@@ -75,48 +73,65 @@ pub(crate) struct Settings {
 }
 
 impl Metadata {
-    pub(crate) fn read(recovered: &Recovered) -> Result<Self, WireError> {
-        // Format 1 is decoded to the last byte, so an entry with a trailer cannot pass as format 1.
-        let is_format_1 = [STATE_FORMAT, STATE_GROUP].iter().all(|name| recovered.state(*name).is_none());
-        let entry = |name| match recovered.state(name) {
-            stored if is_format_1 => Ok(stored.cloned()),
-            stored => {
-                let verified = stored.and_then(|stored| Location::from(name).verify(stored));
-                verified.map(Some).ok_or(WireError::Field("checksum"))
-            }
-        };
-        let state = entry(STATE_EPOCH)?.as_ref().map(EpochState::decode).transpose()?;
-        let base = entry(STATE_BASE)?.map(|bytes| read_base(&mut Reader::new(bytes))).transpose()?;
-        let sync = entry(STATE_SYNC)?.as_ref().map(SyncState::decode).transpose()?;
-        Ok(Self {
-            owner: entry(STATE_OWNER)?,
-            base: base.unwrap_or_default(),
-            sync: sync.unwrap_or(SyncState::New { through: None }),
-            group: entry(STATE_GROUP)?.map(Group::decode).transpose()?,
-            migration: match entry(STATE_FORMAT)? {
-                Some(bytes) => Migration::decode(bytes)?,
-                None => state.is_some().then_some(Migration::START),
-            },
-            state: state.unwrap_or_default(),
-        })
-    }
-
-    /// Checks that the storage is this node's, and returns the entry that says so.
-    pub(crate) fn bind(&self, node: NodeId) -> Result<Option<Bytes>, InvalidConfig> {
-        // Format 1 names only the leader.
-        if self.state.has_led && self.state.leader != Some(node) {
-            return Err(owner::wrong_node(node, self.state.leader));
+    /// The metadata of new storage.
+    pub(crate) fn new(config: &Config, store: StoreId) -> Self {
+        Self {
+            owner: owner::entry(config.node),
+            base: Base::default(),
+            state: EpochState::default(),
+            sync: SyncState::New { through: None },
+            group: Group { store, is_unfollowed: false, restore: None, settings: Settings::of(config) },
         }
-        Ok(match owner::bind(STATE_OWNER, self.owner.as_ref(), node)? {
-            Some(Write::State { value, .. }) => Some(value),
-            _ => self.owner.clone(),
-        })
     }
 
-    pub(crate) fn log(&self, recovered: &Recovered) -> Result<Log, InvalidConfig> {
+    /// Returns `None` for new storage.
+    pub(crate) fn read(states: &[(StateName, Bytes)]) -> Result<Option<Self>, StorageError> {
+        if NAMES.iter().all(|name| find(states, *name).is_none()) {
+            return Ok(None);
+        }
+        if find(states, STATE_FORMAT).is_none() && find(states, STATE_GROUP).is_none()
+            || verified(states, STATE_FORMAT).is_ok_and(|cursor| !cursor.is_empty())
+        {
+            let reason = "it has format 1; call `protocol::upgrade` first".to_owned();
+            return Err(StorageError::Failed { doing: "opening", reason, outcome: Outcome::NotDone });
+        }
+        Self::decode(states).map(Some)
+    }
+
+    /// Decodes the entries, whether or not the records and the log are converted.
+    pub(crate) fn decode(states: &[(StateName, Bytes)]) -> Result<Self, StorageError> {
+        let decode = || {
+            verified(states, STATE_FORMAT)?;
+            Ok(Self {
+                owner: verified(states, STATE_OWNER)?,
+                base: read_base(&mut Reader::new(verified(states, STATE_BASE)?))?,
+                state: EpochState::decode(&verified(states, STATE_EPOCH)?)?,
+                sync: SyncState::decode(&verified(states, STATE_SYNC)?)?,
+                group: Group::decode(verified(states, STATE_GROUP)?)?,
+            })
+        };
+        decode().map_err(damaged)
+    }
+
+    /// All entries, without their checksums.
+    pub(crate) fn entries(&self) -> [(StateName, Bytes); NAMES.len()] {
+        let mut base = BytesMut::new();
+        put_base(&mut base, &self.base);
+        [
+            (STATE_OWNER, self.owner.clone()),
+            (STATE_EPOCH, self.state.encode().freeze()),
+            (STATE_BASE, base.freeze()),
+            (STATE_SYNC, self.sync.encode()),
+            (STATE_GROUP, self.group.encode().freeze()),
+            (STATE_FORMAT, Bytes::new()),
+        ]
+    }
+
+    /// `stored` has the index, epoch and length of each entry in the storage.
+    pub(crate) fn log(&self, stored: &[(u64, Epoch, usize)]) -> Result<Log, InvalidConfig> {
         let mut log = Log::new(self.base.clone());
         // A log that is being erased need not be complete.
-        let entries = if self.sync == SyncState::Clearing { &[] } else { &recovered.log[..] };
+        let entries = if self.sync == SyncState::Clearing { &[] } else { stored };
         // The first segment can begin with compacted entries.
         for (index, epoch, len) in entries.iter().skip_while(|(index, ..)| *index <= self.base.mark.index) {
             if log.push_known(*epoch, *len) != *index {
@@ -131,9 +146,23 @@ impl Metadata {
 /// Whether these are the entries of a node that has caught up.
 #[cfg(feature = "driver")]
 pub(super) fn is_caught_up(recovered: &quorate_storage::Recovered) -> bool {
-    let stored = recovered.states.iter().find(|(name, _)| *name == STATE_SYNC);
-    stored.and_then(|(name, stored)| Location::from(*name).verify(stored))
-        == Some(SyncState::CaughtUp.encode())
+    verified(&recovered.states, STATE_SYNC) == Ok(SyncState::CaughtUp.encode())
+}
+
+pub(crate) fn find(states: &[(StateName, Bytes)], name: StateName) -> Option<&Bytes> {
+    states.iter().find(|(other, _)| *other == name).map(|(_, value)| value)
+}
+
+/// Returns an entry without its checksum.
+pub(crate) fn verified(states: &[(StateName, Bytes)], name: StateName) -> Result<Bytes, WireError> {
+    find(states, name)
+        .and_then(|stored| Location::from(name).verify(stored))
+        .ok_or(WireError::Field("checksum"))
+}
+
+pub(crate) fn damaged(error: WireError) -> StorageError {
+    let reason = format!("{error}; it may also be from a newer version");
+    StorageError::Damaged { what: "the metadata".to_owned(), reason }
 }
 
 impl Group {
@@ -219,6 +248,8 @@ impl Settings {
         Ok(Self { acknowledge, members: members.collect::<Result<_, _>>()? })
     }
 }
+
+const NAMES: [StateName; 6] = [STATE_OWNER, STATE_EPOCH, STATE_BASE, STATE_SYNC, STATE_GROUP, STATE_FORMAT];
 
 #[cfg(test)]
 mod tests {

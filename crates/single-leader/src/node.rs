@@ -4,6 +4,8 @@ mod epoch;
 mod receive;
 #[cfg(feature = "driver")]
 mod redundancy;
+#[cfg(test)]
+mod tests;
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
@@ -11,24 +13,25 @@ use std::time::Duration;
 use quorate_core::{BootId, Core, Fingerprint, Time};
 use quorate_storage::error::InvalidConfig;
 use quorate_storage::internal::outbox::ReadResult;
-use quorate_storage::internal::restored;
+use quorate_storage::internal::{owner, restored};
 use quorate_storage::io::{Finished, Urgency};
 
 use super::config::{Acknowledge, Config, Start};
 use super::context::{Ctx, Deferred, Outbox, Purpose, Role};
 use super::election::{Election, campaign};
 use super::entry::{Change, encode};
-use super::envelope::first_call;
 use super::error::Error;
 use super::followers::Followers;
-use super::format::{Segments, migrate, migrate_page};
+use super::format::Segments;
 use super::handshake::Handshakes;
 use super::held::{Call, Held};
-use super::io::{Event, Input, Output, Promotion, Recovered, Reply, Request, RequestId, STATE_OWNER};
-use super::metadata::{EpochState, Group, Metadata, Restore, Settings};
+use super::io::{Event, Input, Output, Promotion, Reply, Request, RequestId};
+use super::message::first_call;
+use super::metadata::{EpochState, Group, Metadata, Restore};
 use super::pull::Puller;
 use super::reads::Reads;
 use super::records::{Installation, Records};
+use super::recovered::Recovered;
 use super::restart::Restart;
 use super::status::{Lag, Status};
 use super::stored_log::StoredLog;
@@ -62,7 +65,8 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// Fails if the configuration is invalid, or the recovered state is another node's or cannot be decoded.
+    /// Fails if the configuration is invalid, or the recovered state is another node's, cannot be decoded or
+    /// needs an [`upgrade`](crate::protocol::upgrade).
     pub fn new(
         config: Config,
         recovered: &Recovered,
@@ -74,19 +78,24 @@ impl Node {
         let source = restored::source(&recovered.states).map_err(|_| {
             invalid("recovered", "the restore did not finish; restore into empty storage again")
         })?;
-        let metadata = Metadata::read(recovered)
-            .map_err(|_| invalid("recovered", "stored metadata is corrupt or from a newer version"))?;
-        let owner = metadata.bind(config.node)?;
-        let log = metadata.log(recovered)?;
-        let Metadata { state, sync, group, migration, .. } = metadata;
+        let store = recovered.store;
+        let stored =
+            Metadata::read(&recovered.states).map_err(|error| invalid("recovered", &error.to_string()))?;
+        let is_first_start = stored.is_none();
+        let metadata = stored.unwrap_or_else(|| Metadata::new(&config, store));
+        owner::check(&metadata.owner, config.node)?;
+        let log = metadata.log(&recovered.log)?;
+        let mut out = Outbox::new(boot, Output::Work);
+        if is_first_start {
+            for (name, value) in metadata.entries() {
+                out.write_state(name, &value);
+            }
+        }
+        let Metadata { state, sync, group, .. } = metadata;
         let is_new = state.history.get() == 0;
         if is_new {
             config.validate_start()?;
         }
-        let store = recovered.store;
-        let settings = Settings::of(&config);
-        let is_format_2 = group.is_some();
-        let group = group.unwrap_or(Group { store, is_unfollowed: false, restore: None, settings });
         let is_backup = source.is_some() || group.store != store;
         let segments = Segments::recovered(recovered.log.iter().map(|(index, ..)| *index));
         let mut cx = Ctx {
@@ -97,7 +106,6 @@ impl Node {
             state,
             group: Group { store, ..group },
             sync,
-            migration,
             role: Role::Follower,
             is_epoch_durable: true,
             is_unverified: false,
@@ -105,15 +113,9 @@ impl Node {
             is_staging: false,
             last_fetch: first_call(boot),
             log: StoredLog::new(log, segments, config.tail_bytes_max),
-            out: Outbox::new(boot, Output::Work),
+            out,
             config,
         };
-        if !is_format_2 {
-            owner.iter().for_each(|owner| cx.out.write_state(STATE_OWNER, owner));
-            cx.write_epoch_state();
-            cx.log.write_base(&mut cx.out);
-            cx.write_sync_state();
-        }
         cx.write_group();
         cx.out.extend(is_backup.then(restored::handled));
         let mut node = Self::with_context(cx);
@@ -123,7 +125,10 @@ impl Node {
                 restored::Rename::of(&recovered.states).map_or(*history, |rename| rename.store(*history));
             node.restored(Restore::Backup);
         }
-        node.migrate();
+        node.restart.begin(&mut node.cx);
+        if !node.cx.is_leader() {
+            node.election.await_leader(&node.cx, node.puller.is_led(&node.cx));
+        }
         if is_new && node.cx.config.start == (Start::Found { leader: node.cx.config.node }) {
             node.bootstrap();
         }
@@ -208,16 +213,6 @@ impl Node {
         }
     }
 
-    /// Continues the migration. The node joins its group once that is complete.
-    fn migrate(&mut self) {
-        if migrate(&mut self.cx) {
-            self.restart.begin(&mut self.cx);
-            if !self.cx.is_leader() {
-                self.election.await_leader(&self.cx, self.puller.is_led(&self.cx));
-            }
-        }
-    }
-
     fn execute(&mut self, Call { id, request, deadline }: Call) {
         let cx = &mut self.cx;
         match request {
@@ -292,10 +287,6 @@ impl Node {
                     Installation::Failed => self.puller.discard_open(),
                 }
             }
-            (Purpose::Migrate, ReadResult::Page(page)) => {
-                migrate_page(cx, page);
-                self.migrate();
-            }
             _ => {}
         }
     }
@@ -325,10 +316,6 @@ impl Node {
         loop {
             while let Some(action) = self.cx.out.next_ready() {
                 self.run_deferred(action);
-            }
-            if self.cx.migration.is_some() {
-                self.release_held();
-                break;
             }
             self.advance_role();
             self.release_held();
@@ -409,8 +396,8 @@ impl Core for Node {
         self.cx.inputs += 1;
         self.is_dirty = true;
         match input {
-            Input::Message { from, message } if self.cx.migration.is_none() => self.receive(from, message),
-            Input::Message { .. } | Input::Deadline => {}
+            Input::Message { from, message } => self.receive(from, message),
+            Input::Deadline => {}
             Input::Finished(finished) => self.finished(finished),
             Input::Request { id, request, deadline } => {
                 if let Some(call) = self.held.admit(&mut self.cx, Call { id, request, deadline }) {
@@ -430,9 +417,6 @@ impl Core for Node {
     fn deadline(&self) -> Option<Time> {
         let cx = &self.cx;
         let startup = self.held.deadline().into_iter().chain(self.restart.deadline(cx));
-        if cx.migration.is_some() {
-            return startup.min();
-        }
         let requests = [self.writes.deadline(), self.reads.deadline(), self.election.deadline(cx)];
         let peers = [self.puller.deadline(cx), self.records.repairs.deadline(), self.followers.deadline(cx)];
         requests.into_iter().chain(peers).flatten().chain(startup).min()

@@ -10,10 +10,10 @@ use quorate_storage::{KeyspaceId, Scanned};
 
 use super::context::{Ctx, Role};
 use super::entry::{Mark, decode};
-use super::envelope::{Entries, Fetched, Payload, Pull, first_call};
 use super::followers::Followers;
 use super::io::Event;
 use super::log::{Base, Log};
+use super::message::{Entries, Fetched, Payload, Pull, first_call};
 use super::metadata::Restore;
 use super::moment::Moment;
 use super::records::Records;

@@ -11,8 +11,8 @@ use quorate_storage::{KeyspaceId, Scanned};
 
 use super::context::{Ctx, Purpose};
 use super::entry::{Change, Epoch};
-use super::format::{Unverified, read_staged, record_writes, staged_write};
-use super::io::{CHECKSUMS, Event, RECORDS, STAGED};
+use super::format::{CHECKSUMS, RECORDS, STAGED, Unverified, read_staged, record_writes, staged_write};
+use super::io::Event;
 use super::repair::Repairs;
 use super::sync_state::SyncState;
 

@@ -16,11 +16,10 @@ use quorate_storage::io::ReadId;
 use quorate_storage::{Key, Scanned, Write};
 
 use super::context::{Ctx, Purpose};
-use super::envelope::{Fetched, Payload};
 use super::followers::Followers;
-use super::format::{is_intact, read_with_checksums, record_writes};
-use super::io::{CORRUPT, Event};
-use super::message::Wanted;
+use super::format::{CORRUPT, is_intact, read_with_checksums, record_writes};
+use super::io::Event;
+use super::message::{Fetched, Payload, Wanted};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Repairs {

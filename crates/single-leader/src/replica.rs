@@ -19,9 +19,12 @@ use quorate_transport::{ProtocolId, Transport};
 use super::config::{Acknowledge, Config};
 use super::entry::{Change, Epoch, Mark};
 use super::error::Error;
-use super::io::{CHECKSUMS, Event, Freshness, LOG, Promotion, RECORDS, Recovered, Reply, Request, STAGED};
+use super::format::{CHECKSUMS, LOG, RECORDS, STAGED};
+use super::io::{Event, Freshness, Promotion, Reply, Request};
 use super::node::Node;
+use super::recovered::Recovered;
 use super::status::Status;
+use super::upgrade::upgrade;
 
 /// The default transport protocol ID of a [`Replica`].
 pub const SINGLE_LEADER_PROTOCOL: ProtocolId = ProtocolId::new(0x0021);
@@ -62,8 +65,8 @@ impl Replica {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future leaves no node running. A storage read already on a blocking thread finishes, then
-    /// releases the storage.
+    /// Dropping the future leaves no node running. A read or [conversion](crate::protocol::upgrade) of the
+    /// storage that is already on a blocking thread finishes, then releases the storage.
     ///
     /// # Errors
     ///
@@ -96,13 +99,16 @@ impl Replica {
         let limits =
             [("entry_bytes_max", config.entry_bytes_max), ("batch_bytes_max", config.batch_bytes_max)];
         let cluster = transport.local().cluster;
-        let adopting = transport.adopted_cluster();
-        let new = |mut recovered: Recovered, boot| {
-            let name = ClusterName::check(&recovered.states, cluster, adopting)?;
-            quorate_storage::internal::restored::start_in(&mut recovered.states, cluster);
-            Ok((Node::new(config, &recovered, boot, Time::ZERO)?, name))
+        let checked = config.clone();
+        let read = move |storage: &mut dyn Storage| {
+            upgrade(storage, &checked)?;
+            Ok(Recovered::read(storage)?)
         };
-        let ((core, name), storage) = open(&*transport, node, &limits, storage, Recovered::read, new).await?;
+        let new = |mut recovered: Recovered, boot| {
+            quorate_storage::internal::restored::start_in(&mut recovered.states, cluster);
+            Node::new(config, &recovered, boot, Time::ZERO)
+        };
+        let (core, name, storage) = open(&*transport, node, &limits, storage, read, new).await?;
         let host = Arc::new(start_driver(
             core,
             name,

@@ -95,7 +95,7 @@ impl Restart {
         }
         let is_current =
             cx.is_leader() || has_been_current || cx.log.mark_at(cx.log.durable()) >= self.newest;
-        self.counts(cx) && cx.migration.is_none() && is_current
+        self.counts(cx) && is_current
     }
 
     /// Whether a leader that was confirmed at `confirmed` holds all that this node's earlier storage

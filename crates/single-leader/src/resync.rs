@@ -25,11 +25,11 @@ use self::rollback::Rollback;
 use self::staging::Staging;
 use super::context::{Ctx, Purpose};
 use super::entry::{Change, Epoch, Mark};
-use super::envelope::{Fetched, Payload};
 use super::followers::Followers;
-use super::format::{Unverified, is_intact, read_staged};
-use super::io::{CHECKSUMS, Event, LOG, RECORDS, STAGED};
+use super::format::{CHECKSUMS, LOG, RECORDS, STAGED, Unverified, is_intact, read_staged};
+use super::io::Event;
 use super::log::Base;
+use super::message::{Fetched, Payload};
 use super::records::Records;
 use super::sync_state::SyncState;
 

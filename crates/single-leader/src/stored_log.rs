@@ -8,8 +8,7 @@ use quorate_core::Time;
 
 use super::context::{Deferred, Outbox};
 use super::entry::Epoch;
-use super::format::Segments;
-use super::io::STATE_BASE;
+use super::format::{STATE_BASE, Segments};
 use super::log::{Base, Log, put_base};
 
 #[derive(Clone, Debug)]

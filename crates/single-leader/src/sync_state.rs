@@ -6,9 +6,8 @@ use quorate_storage::internal::keys::after;
 use quorate_storage::internal::wire::{Reader, ReaderExt};
 use quorate_storage::{Key, KeyspaceId};
 
-use super::envelope::Fetched;
-use super::io::{CHECKSUMS, RECORDS, STAGED};
-use super::message::Wanted;
+use super::format::{CHECKSUMS, RECORDS, STAGED};
+use super::message::{Fetched, Wanted};
 use super::transfer::FETCH_KEYS_MAX;
 
 /// How far a node is from being caught up. Only one that has caught up serves reads and counts for

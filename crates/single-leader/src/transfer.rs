@@ -15,10 +15,8 @@ use quorate_storage::internal::outbox::{Read, ReadResult, next_page};
 use quorate_storage::io::ReadId;
 
 use super::context::{Ctx, Purpose};
-use super::envelope::{Fetched, Payload};
-use super::format::{expected_checksum, is_intact};
-use super::io::{CHECKSUMS, RECORDS};
-use super::message::Wanted;
+use super::format::{CHECKSUMS, RECORDS, expected_checksum, is_intact};
+use super::message::{Fetched, Payload, Wanted};
 use super::repair::Repairs;
 
 #[derive(Clone, Debug, Default)]
@@ -52,8 +50,8 @@ pub(crate) struct Fetch {
     keys: Vec<Bytes>,
     /// When the page was first found to have a corrupt record.
     corrupt_since: Option<Time>,
-    /// Whether the peer understands [`Fetched::corrupt`].
-    accepts_corrupt: bool,
+    /// Whether the peer has answered the handshake. An outdated one would take [`Fetched::corrupt`] for records.
+    is_verified: bool,
     /// The result of the preceding read.
     checksums: Option<ReadResult>,
 }
@@ -87,7 +85,7 @@ impl Transfers {
         to: NodeId,
         call: u64,
         wanted: Wanted,
-        accepts_corrupt: bool,
+        is_verified: bool,
     ) {
         let corrupt_since = match self.requests.get(&to).copied() {
             Some((latest, Page::InFlight)) if latest == call => {
@@ -114,7 +112,7 @@ impl Transfers {
             through: cx.log.last().index,
             keys,
             corrupt_since,
-            accepts_corrupt,
+            is_verified,
             checksums: None,
         };
         cx.read(Purpose::Fetch(Box::new(fetch)), records, cx.config.batch_bytes_max);
@@ -133,7 +131,7 @@ impl Transfers {
         fetch: Fetch,
         records: ReadResult,
     ) {
-        let Fetch { to, call, through, keys, corrupt_since, accepts_corrupt, checksums } = fetch;
+        let Fetch { to, call, through, keys, corrupt_since, is_verified, checksums } = fetch;
         let Some((_, page)) = self.requests.get_mut(&to).filter(|latest| **latest == (call, Page::Reading))
         else {
             return;
@@ -156,7 +154,7 @@ impl Transfers {
         }
         let since = corrupt_since.unwrap_or(cx.now).max(self.progress.1);
         let has_waited = cx.now >= since + cx.config.backoff(1) || cx.now < self.no_wait_until;
-        if corrupt.is_empty() || accepts_corrupt && has_waited {
+        if corrupt.is_empty() || is_verified && has_waited {
             if !corrupt.is_empty() {
                 self.no_wait_until = cx.now + cx.config.election_timeout();
             }

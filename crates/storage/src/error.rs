@@ -1,6 +1,5 @@
 //! Errors that the replication styles share.
 
-#[cfg(feature = "driver")]
 mod start;
 #[cfg(feature = "driver")]
 mod stop;
@@ -8,8 +7,9 @@ mod stop;
 pub use quorate_core::InvalidConfig;
 use quorate_core::Outcome;
 
+pub use self::start::StartError;
 #[cfg(feature = "driver")]
-pub use self::{start::StartError, stop::StopReason};
+pub use self::stop::StopReason;
 
 /// Why bytes could not be decoded. Drivers treat such a message as lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

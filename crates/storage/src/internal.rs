@@ -11,12 +11,9 @@ pub mod outbox;
 pub mod owner;
 pub mod restored;
 pub mod retired;
-mod serde_config;
 #[cfg(feature = "driver")]
 pub mod shared;
 pub mod wire;
-
-pub use quorate_core::serde_config as core_serde_config;
 
 #[cfg(feature = "driver")]
 pub use crate::backup::source::{HintSource, Source};

@@ -9,8 +9,8 @@ use quorate_storage::internal::driver::alarms::Alarm;
 use quorate_storage::internal::driver::host::{Effect, Hosted, Telemetry};
 use quorate_storage::io::Finished;
 
-use crate::protocol::{Input, Node, Output, Reply, Request, RequestId};
-use crate::{Error, Event, Status, wire};
+use crate::protocol::{Input, Message, Node, Output, Reply, Request, RequestId};
+use crate::{Error, Event, Status};
 
 /// A client's request, or an operator's call for which [`Input`] has no variant.
 pub enum Call {
@@ -29,7 +29,7 @@ impl Hosted for Node {
     const METRICS: &'static str = "quorate_multi_leader";
 
     fn decode(from: NodeId, body: Bytes) -> Result<Input, WireError> {
-        Ok(Input::Message { from, message: wire::decode(body)? })
+        Ok(Input::Message { from, message: Message::decode(body)? })
     }
 
     fn finished(finished: Finished) -> Input {
@@ -51,7 +51,7 @@ impl Hosted for Node {
     fn effect(output: Output) -> Effect<Self> {
         match output {
             Output::Send { to, message, urgency } => {
-                Effect::Send { to, head: wire::encode(&message), slices: Vec::new(), urgency }
+                Effect::Send { to, head: message.encode(), slices: Vec::new(), urgency }
             }
             Output::Work(work) => Effect::Work(work),
             Output::Reply { id, result } => Effect::Reply { id: id.0, result },

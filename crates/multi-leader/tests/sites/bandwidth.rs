@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use quorate_core::{NodeId, StoreId};
-use quorate_multi_leader::protocol::Message;
 use quorate_multi_leader::{Config, Conflicts, Event};
 use quorate_sim::Violation;
 use quorate_storage::SimulatedStorage;
 
 use super::host::{ask, replace_disk, run_for, site};
+use super::wire::{PULL, Sent};
 use super::{Sites, Topology, delete, has_event, isolate, last_writer, put, seeds, sites, stored};
 use crate::world::book;
 
@@ -89,13 +89,8 @@ fn pulls_to_a_silent_peer_back_off() {
         let mut world = sites(run, 1, &book, |site| last_writer(site).link(2))?;
         book.borrow_mut().messages = Some(Vec::new());
         run_for(&mut world, Duration::from_secs(60))?;
-        let pulls = book
-            .borrow()
-            .messages
-            .iter()
-            .flatten()
-            .filter(|sent| matches!(sent, Message::Pull { .. }))
-            .count();
+        let pulls =
+            book.borrow().messages.iter().flatten().filter(|sent| Sent::of(sent).kind == PULL).count();
         assert_eq!(pulls, 15, "after 2, 3, 4, 4, … seconds");
         Ok(())
     });

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_clocks::VersionVector;
 use quorate_core::Rng;
-use quorate_multi_leader::protocol::{Message, Node, Reply, Request};
+use quorate_multi_leader::protocol::{Node, Reply, Request};
 use quorate_multi_leader::{Config, Conflicts, Context, Error, Event, Scope, Seen};
 use quorate_sim::faults::{ClockPromise, DiskPromise};
 use quorate_sim::{Faults, Promise, Run, Seeds, Swarm, Violation};
@@ -80,11 +80,7 @@ fn an_origin_reused_after_a_restore_is_caught() {
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_version_vector_that_covers_unsent_records_is_caught() {
     caught(|book, _| {
-        book.borrow_mut().tamper = Some(|message| {
-            if let Message::Changes { records, .. } = message {
-                records.truncate(1);
-            }
-        });
+        book.borrow_mut().tamper = Some(super::wire::truncate_changes);
     });
 }
 

@@ -4,15 +4,17 @@
 use bytes::{BufMut, Bytes};
 use quorate_clocks::VersionVector;
 use quorate_core::{BootId, Core, StoreId, Time};
-use quorate_multi_leader::protocol::{Input, Node, Output, Recovered};
-use quorate_multi_leader::{Config, Error, Event, Scope};
-use quorate_storage::io::Work;
-use quorate_storage::{SimulatedStorage, StateName, Storage, Write};
+use quorate_multi_leader::protocol::{Input, Node, Recovered, upgrade};
+use quorate_multi_leader::{Config, Conflicts, Error, Event, Scope, change_conflicts};
+use quorate_storage::error::StartError;
+use quorate_storage::{SimulatedStorage, StateName, Storage, StorageError, Write};
 
 use super::disks::{
-    Bench, CHANGES, LINKS, RECORDS, REMOVED, contents, copy, disk_with, entries, flip, flipped, open, set,
+    Bench, CHANGES, LINKS, RECORDS, REMOVED, contents, copy, disk_with, entries, flip, flipped, open,
+    restored, set,
 };
 use super::{delete, last_writer, put};
+use crate::crashing::Crashing;
 
 const EXPECTED: [(&str, Option<&str>); 3] = [("a", Some("100")), ("c", Some("300")), ("d", None)];
 
@@ -120,7 +122,7 @@ fn a_record_whose_key_is_corrupt_is_not_deleted_at_a_peer() {
     assert_eq!((bench.get(1, "a"), bench.get(2, "c")), (Ok(Some("100".into())), Ok(None)));
 }
 
-/// Storage as version 0.1.0 writes it, with more than one page of records. The last is a tombstone.
+/// Storage of format 1, with more than one page of records. The last is a tombstone.
 fn format_1(value: &[u8]) -> SimulatedStorage {
     let store = StoreId::new(1);
     let counts = [6u64, 6, 0, 1, 6, 0].map(u64::to_le_bytes).concat().into();
@@ -146,18 +148,21 @@ fn format_1(value: &[u8]) -> SimulatedStorage {
     disk_with(store, &writes)
 }
 
-/// Starts site 1 and crashes it after some batches. Returns whether it had more to write.
-fn crash_after(disk: &mut SimulatedStorage, mut batches: usize) -> bool {
-    let mut node = open(last_writer(1), disk, 1 + batches as u64).unwrap();
-    while let Some(output) = node.poll() {
-        let Output::Work(work) = output else { continue };
-        if matches!(work, Work::Persist { .. }) {
-            let Some(left) = batches.checked_sub(1) else { return true };
-            batches = left;
-        }
-        node.handle(Time::ZERO, Input::Finished(work.carry_out(disk).unwrap()));
+/// Converts the storage of site 1 until `batches` batches are written. Returns whether there was more to write.
+fn crash_after(disk: &SimulatedStorage, batches: usize) -> bool {
+    match upgrade(&mut Crashing { disk: disk.clone(), writes_left: batches }, &last_writer(1)) {
+        Ok(()) => false,
+        Err(StartError::Storage(StorageError::Full)) => true,
+        Err(error) => panic!("{error}"),
     }
-    false
+}
+
+/// The field for which the conversion is refused before it writes.
+fn refused_field(config: &Config, disk: &SimulatedStorage) -> String {
+    match upgrade(&mut Crashing { disk: disk.clone(), writes_left: 0 }, config) {
+        Err(StartError::Config(error)) => error.field().to_owned(),
+        other => panic!("{other:?}"),
+    }
 }
 
 #[test]
@@ -165,8 +170,11 @@ fn a_migration_survives_a_crash_after_each_batch() {
     let value = Bytes::from(vec![7; 400_000]);
     for batches in 0.. {
         let mut disk = format_1(&value);
-        let is_interrupted = crash_after(&mut disk, batches);
-        crash_after(&mut disk, batches / 2 + 1);
+        let is_interrupted = crash_after(&disk, batches);
+        assert_eq!(open(last_writer(1), &disk, 1).is_err(), is_interrupted, "only converted storage opens");
+        crash_after(&disk, batches / 2 + 1);
+        upgrade(&mut disk, &last_writer(1)).unwrap();
+        assert!(!crash_after(&disk, 0), "converted storage needs no write");
         let mut bench = Bench::start(&[disk.clone(), SimulatedStorage::new(StoreId::new(2))], 99);
         bench.wait(2);
         for (site, key) in [1, 2].into_iter().flat_map(|site| (1..=6).map(move |key| (site, key))) {
@@ -188,9 +196,10 @@ fn a_record_that_was_migrated_does_not_pass_as_format_1() {
     let value = Bytes::from(vec![7; 400_000]);
     let mut disk = format_1(&value);
     let (key, unprotected) = entries(&disk, RECORDS).swap_remove(0);
-    assert!(crash_after(&mut disk, 4));
+    assert!(crash_after(&disk, 4));
     assert_ne!(entries(&disk, RECORDS)[0].1, unprotected);
     disk.write(&[set(RECORDS, key, Some(unprotected))]).unwrap();
+    upgrade(&mut disk, &last_writer(1)).unwrap();
     assert!(Bench::start(&[disk], 9).get(1, "1") == Err(Error::Damaged));
 }
 
@@ -199,7 +208,31 @@ fn format_1_storage_with_a_link_to_this_node_is_another_nodes() {
     let (store, mut writes) = contents(&format_1(b"value"));
     let checkpoint = [&2u128.to_le_bytes()[..], &[1, 0, 0, 0], &[0; 10]].concat();
     writes.push(set(LINKS, 2u64.to_be_bytes().to_vec().into(), Some(checkpoint.into())));
-    let disk = disk_with(store, &writes);
-    assert_eq!(open(last_writer(2).link(1), &disk, 0).unwrap_err().field(), "node");
+    let mut disk = disk_with(store, &writes);
+    assert_eq!(refused_field(&last_writer(2).link(1), &disk), "node");
+    upgrade(&mut disk, &last_writer(1).link(2)).unwrap();
     assert!(open(last_writer(1).link(2), &disk, 0).is_ok());
+}
+
+#[test]
+fn an_interrupted_migration_is_bound_to_its_node_and_policy() {
+    let value = Bytes::from(vec![7; 400_000]);
+    let mut disk = format_1(&value);
+    assert!(crash_after(&disk, 4));
+    let keep = Config::new(1).conflicts(Conflicts::Keep);
+    assert_eq!(refused_field(&last_writer(2), &disk), "node");
+    assert_eq!(refused_field(&keep, &disk), "conflicts");
+    change_conflicts(&mut disk, Conflicts::Keep).unwrap();
+    upgrade(&mut disk, &keep).unwrap();
+    change_conflicts(&mut disk, Conflicts::LastWriter).unwrap();
+    assert!(Bench::start(&[disk], 9).get(1, "5") == Ok(Some(value)));
+}
+
+#[test]
+fn a_restored_backup_of_format_1_keeps_the_origin_of_its_writes() {
+    let mut disk = restored(&format_1(b"value"), StoreId::new(9));
+    upgrade(&mut disk, &last_writer(1)).unwrap();
+    let mut bench = Bench::start(&[disk], 9);
+    assert_eq!(bench.get(1, "1"), Ok(Some("value".into())));
+    assert_eq!(bench.sites[0].0.known(&Scope::everything()).get(StoreId::new(1)), 6);
 }

@@ -6,16 +6,16 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_core::{NodeId, Rng, Time};
+use quorate_multi_leader::Config;
 use quorate_multi_leader::protocol::{Message, Node, Request};
-use quorate_multi_leader::{Config, wire};
 use quorate_sim::faults::DiskPromise;
 use quorate_sim::node::Start;
 use quorate_sim::{Action, Event, Violation};
 use quorate_storage::SimulatedStorage;
 
 use super::Sites;
+use super::wire::Sent;
 use crate::world::{self, Book, Host};
 
 /// What a site reserves in a message beside its records.
@@ -75,20 +75,14 @@ impl SiteHost {
 
     fn send(&mut self, to: NodeId, message: Message) -> Action<Self> {
         let mut hardware = self.hardware.borrow_mut();
-        if let Message::Changes { records, .. }
-        | Message::Part { records, .. }
-        | Message::Fetched { records, .. } = &message
-        {
-            for (key, record) in records {
-                let bytes: usize =
-                    record.versions.iter().flat_map(|version| &version.value).map(Bytes::len).sum();
-                if hardware.record_bytes_max.is_some_and(|max| bytes > max) {
-                    return Action::Fail(Violation::new("records fit in a message", format!("{key:?}")));
-                }
+        if let Some(max) = hardware.record_bytes_max {
+            if let Some(record) = Sent::of(&message).records.iter().find(|record| record.value_bytes > max) {
+                let key = record.key.escape_ascii().to_string();
+                return Action::Fail(Violation::new("records fit in a message", key));
             }
         }
         let Some(rate) = hardware.bits_per_second else { return Action::Send { to, message } };
-        let bytes = wire::encode(&message).len() as u64;
+        let bytes = message.encode().len() as u64;
         hardware.bytes_sent += bytes;
         let idle_at = self.idle_at.entry(to).or_insert(self.now);
         *idle_at = self.now.max(*idle_at) + Duration::from_nanos(bytes * 8_000_000_000 / rate);
@@ -140,12 +134,7 @@ impl quorate_sim::Node for SiteHost {
     }
 
     fn digest(message: &Message) -> Option<u64> {
-        let (Message::Pull { call, .. }
-        | Message::Changes { call, .. }
-        | Message::Part { call, .. }
-        | Message::Fetch { call, .. }
-        | Message::Fetched { call, .. }) = message;
-        Some(*call)
+        Some(Sent::of(message).call)
     }
 
     fn is_disk_task(task: &Task) -> bool {

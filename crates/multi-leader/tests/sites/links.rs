@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_multi_leader::protocol::{Message, Node};
-use quorate_multi_leader::{Conflicts, Event, Scope, Seen, change_conflicts, wire};
+use quorate_multi_leader::protocol::Node;
+use quorate_multi_leader::{Conflicts, Event, Scope, Seen, change_conflicts};
 
 use super::host::{ask, run_for, site};
+use super::wire::{CHANGES, PAGE, Sent};
 use super::{Sites, Topology, converge, delete, last_writer, put, seeds, sites, stored, view};
 use crate::world::{Book, book};
 
@@ -161,11 +162,8 @@ fn keys_stay_deleted_after_their_tombstones_are_evicted() {
 /// The number of records sent since the last call.
 fn records_sent(book: &Book<Node>) -> usize {
     let messages = book.borrow_mut().messages.replace(Vec::new()).unwrap_or_default();
-    let count = |message: &Message| match message {
-        Message::Changes { records, .. } | Message::Part { records, .. } => records.len(),
-        _ => 0,
-    };
-    messages.iter().map(count).sum()
+    let replies = messages.iter().map(Sent::of).filter(|sent| matches!(sent.kind, CHANGES | PAGE));
+    replies.map(|sent| sent.records.len()).sum()
 }
 
 #[test]
@@ -232,7 +230,7 @@ fn messages_are_filled_to_the_batch_limit() {
         world.start(NodeId::new(2))?;
         run_for(&mut world, Duration::from_secs(3))?;
         let messages = book.borrow_mut().messages.take().unwrap_or_default();
-        let longest = messages.iter().map(|message| wire::encode(message).len()).max();
+        let longest = messages.iter().map(|message| message.encode().len()).max();
         assert!(longest > Some(200 << 10), "{longest:?} of {} bytes", 256 << 10);
         Ok(())
     });

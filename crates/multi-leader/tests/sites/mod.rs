@@ -16,9 +16,9 @@ mod operator;
 mod ordering;
 #[cfg(feature = "driver")]
 mod procedures;
-mod pulls;
 mod removals;
 mod restores;
+mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -27,7 +27,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, Time};
 use quorate_multi_leader::protocol::{Input, Message, Node, Output, Recovered, Reply, Request, RequestId};
-use quorate_multi_leader::{Config, Conflicts, Error, Event, Seen, wire};
+use quorate_multi_leader::{Config, Conflicts, Error, Event, Seen};
 use quorate_sim::links::{Partition, PartitionKind};
 use quorate_sim::{Run, Seeds, Violation, World};
 use quorate_storage::{Key, KeyspaceId, SimulatedStorage, Storage, Write};
@@ -49,7 +49,7 @@ impl Machine for Node {
     }
 
     fn carried(message: &Message) -> Message {
-        wire::decode(wire::encode(message)).expect("an encoded message decodes")
+        Message::decode(message.encode()).expect("an encoded message decodes")
     }
 }
 

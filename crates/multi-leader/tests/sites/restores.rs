@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_core::{Core, NodeId, StoreId, Time};
 use quorate_multi_leader::config::Checkable;
-use quorate_multi_leader::protocol::{Input, Message, Node};
+use quorate_multi_leader::protocol::{Input, Message, Node, Output};
 use quorate_multi_leader::{Config, Conflicts, Event, Scope, change_conflicts};
 use quorate_sim::Violation;
 use quorate_storage::SimulatedStorage;
@@ -117,15 +117,52 @@ fn a_site_of_another_cluster_is_refused_until_the_operator_merges_it() {
     });
 }
 
-/// A site of release 0.1.0 sends no header.
+/// The first message that a site sends, which is a pull.
+fn first_pull(site: &mut Node, disk: &mut SimulatedStorage) -> Message {
+    loop {
+        match site.poll().expect("it pulls") {
+            Output::Work(work) => {
+                site.handle(Time::ZERO, Input::Finished(work.carry_out(disk).expect("writable")))
+            }
+            Output::Send { message, .. } => return message,
+            _ => {}
+        }
+    }
+}
+
 #[test]
-fn a_permission_to_merge_ends_with_the_next_site_of_any_release() {
+fn an_outdated_site_is_refused_until_it_pulls_after_its_upgrade() {
+    let disks = [11, 12].map(|store| SimulatedStorage::new(StoreId::new(store)));
+    let mut bench = Bench::start(&disks, 1);
+    let from = NodeId::new(2);
+    // A first pull with an empty version vector, which has no reserved entries.
+    let pull = [&[1, 1][..], &1_u64.to_le_bytes(), &[0, 1, 0], &[1, 0, 0, 0, 0]].concat();
+    let message = Message::decode(pull.into()).expect("a valid message");
+    bench.sites[0].0.handle(Time::ZERO, Input::Message { from, message });
+    bench.ask(1, put("key", "value")).expect("a local write");
+    let refusal = bench.events.first();
+    assert!(
+        matches!(refusal, Some(Event::Refused { reason, .. }) if reason.contains("to 0.1.5")),
+        "{refusal:?}"
+    );
+
+    bench.ask(2, put("other", "value")).expect("a local write");
+    bench.wait(10);
+    assert_eq!(
+        (bench.get(1, "other"), bench.get(2, "key")),
+        (Ok(Some("value".into())), Ok(Some("value".into())))
+    );
+}
+
+#[test]
+fn a_permission_to_merge_ends_with_the_next_site() {
     let disks = [11, 12].map(|store| SimulatedStorage::new(StoreId::new(store)));
     Bench::start(&disks, 1).wait(3);
     let mut bench = Bench::start(&[disks[0].clone(), foreign_cluster(2).swap_remove(1)], 2);
     let (node, from) = (&mut bench.sites[0].0, NodeId::new(2));
     node.merge_with(from).expect("it is linked");
-    let message = Message::Pull { call: 1, place: None, known: Default::default(), hold: true, settles: 0 };
+    let mut own = open(Topology::Mesh.links(2, 2), &disks[1], 3).expect("its own storage");
+    let message = first_pull(&mut own, &mut disks[1].clone());
     node.handle(Time::ZERO, Input::Message { from, message });
     bench.wait(10);
     assert_eq!(bench.sites[0].0.status().changes, 0);

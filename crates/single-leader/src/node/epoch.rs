@@ -6,8 +6,8 @@ use super::Node;
 use crate::context::Role;
 use crate::election::Candidacy;
 use crate::entry::Epoch;
-use crate::envelope::Payload;
 use crate::io::Event;
+use crate::message::Payload;
 use crate::metadata::Restore;
 use crate::sync_state::SyncState;
 

@@ -5,10 +5,9 @@ use quorate_core::{BootId, NodeId, StoreId};
 use super::Node;
 use crate::context::Role;
 use crate::entry::Mark;
-use crate::envelope::{Envelope, Hello, Payload, Position, Pull, compat};
 use crate::handshake::Incarnation;
 use crate::io::Event;
-use crate::message::Message;
+use crate::message::{HandshakeId, Hello, Message, Payload, Position, Pull};
 use crate::metadata::Restore;
 use crate::sync_state::SyncState;
 
@@ -18,9 +17,14 @@ impl Node {
         if from == cx.config.node || !cx.config.members.contains(&from) {
             return cx.refuse(from, "the sender is not a peer in `Config::members`");
         }
-        let Ok(Envelope { history, store, boot, epoch, payload }) = compat::decode(message, cx.boot) else {
-            return cx.refuse(from, "invalid handshake");
-        };
+        let Message { history, store, boot, epoch, payload } = message;
+        if matches!(payload, Payload::OutdatedHello(id) if id == HandshakeId::of(cx.boot)) {
+            self.handshakes.reject(from, boot);
+        }
+        if self.handshakes.is_rejected(from, boot) {
+            return cx
+                .refuse(from, "the sender runs a release before 0.1.5; upgrade all nodes to 0.1.5 first");
+        }
         if history.get() != 0
             && history != cx.state.history
             && !self.election.join_instance(cx, history, epoch)
@@ -85,7 +89,9 @@ impl Node {
                 }
             }
             Payload::Handshake(_) | Payload::Probe { .. } => self.answer(from, &payload),
-            Payload::Hello(_, hello) => self.on_hello(from, boot, hello),
+            Payload::Hello(id, hello) if id == HandshakeId::of(cx.boot) => self.on_hello(from, boot, hello),
+            // These answer an earlier process incarnation of this node.
+            Payload::Hello(..) | Payload::OutdatedHello(_) => {}
             Payload::Position { call, position } => {
                 self.transfers.probe_answered(from, call);
                 self.election.on_position(cx, from, call, position);
@@ -105,13 +111,7 @@ impl Node {
                 let logs_agree =
                     self.followers.contains(from) || cx.role == Role::Follower && self.puller.is_matched();
                 if logs_agree && cx.may_serve(from) && cx.is_caught_up() {
-                    self.transfers.on_fetch(
-                        cx,
-                        from,
-                        call,
-                        wanted,
-                        self.handshakes.has_extensions(from, boot) == Some(true),
-                    );
+                    self.transfers.on_fetch(cx, from, call, wanted, self.handshakes.has_answered(from, boot));
                 }
             }
             Payload::Fetched(page) => {
@@ -157,26 +157,22 @@ impl Node {
         if std::mem::take(&mut cx.group.is_unfollowed) {
             cx.write_group();
         }
-        let needs_age = self.handshakes.has_extensions(from, boot) == Some(false);
-        self.followers.on_pull(cx, from, boot, pull, matched, needs_age);
+        self.followers.on_pull(cx, from, boot, pull, matched);
     }
 
     fn on_hello(&mut self, from: NodeId, boot: BootId, hello: Hello) {
-        let (last, settings, has_extensions) = match hello {
-            Hello::V1 { last } => (last, None, false),
-            Hello::V2 { last, acknowledged, leader, settings, has_extensions } => {
-                leader.into_iter().for_each(|leader| self.learn_leader(leader));
-                self.check_acknowledged(acknowledged);
-                let is_leader = self.cx.state.leader == Some(from);
-                if let Some(field) =
-                    settings.mismatch(&self.cx.config).filter(|field| *field != "members" || is_leader)
-                {
-                    self.cx.event(Event::Mismatch { node: from, field });
-                }
-                (last, Some(settings), has_extensions)
-            }
-        };
-        self.handshakes.complete(from, boot, last, settings, has_extensions);
+        let Hello { last, acknowledged, leader, settings } = hello;
+        if let Some(leader) = leader {
+            self.learn_leader(leader);
+        }
+        self.check_acknowledged(acknowledged);
+        let is_leader = self.cx.state.leader == Some(from);
+        if let Some(field) =
+            settings.mismatch(&self.cx.config).filter(|field| *field != "members" || is_leader)
+        {
+            self.cx.event(Event::Mismatch { node: from, field });
+        }
+        self.handshakes.complete(from, boot, last, settings);
         self.restart.peer_holds(last);
         self.check_own_entry(last);
     }

@@ -10,8 +10,8 @@ use quorate_storage::internal::driver::alarms::Alarm;
 use quorate_storage::internal::driver::host::{Effect, Hosted, Telemetry};
 use quorate_storage::io::Finished;
 
-use crate::protocol::{Input, Node, Output, Reply, Request, RequestId};
-use crate::{Error, Event, Status, wire};
+use crate::protocol::{Input, Message, Node, Output, Reply, Request, RequestId};
+use crate::{Error, Event, Status};
 
 impl Hosted for Node {
     type Request = Request;
@@ -23,7 +23,7 @@ impl Hosted for Node {
     const METRICS: &'static str = "quorate_single_leader";
 
     fn decode(from: NodeId, body: Bytes) -> Result<Input, WireError> {
-        Ok(Input::Message { from, message: wire::decode(body)? })
+        Ok(Input::Message { from, message: Message::decode(body)? })
     }
 
     fn finished(finished: Finished) -> Input {
@@ -45,7 +45,7 @@ impl Hosted for Node {
     fn effect(output: Output) -> Effect<Self> {
         match output {
             Output::Send { to, message, urgency } => {
-                let (head, slices) = wire::encode(&message);
+                let (head, slices) = message.encode();
                 Effect::Send { to, head, slices, urgency }
             }
             Output::Work(work) => Effect::Work(work),

@@ -9,8 +9,8 @@ use quorate_storage::io::ReadId;
 
 use crate::context::{Ctx, Purpose};
 use crate::entry::{Mark, decode};
-use crate::format::read_segment;
-use crate::io::{Event, LOG};
+use crate::format::{LOG, read_segment};
+use crate::io::Event;
 use crate::log::Base;
 
 #[derive(Clone, Debug)]

@@ -12,8 +12,8 @@ use super::rollback::Rollback;
 use crate::context::Ctx;
 use crate::entry::{Change, Epoch, Mark};
 use crate::followers::Followers;
-use crate::format::staged_write;
-use crate::io::{Event, RECORDS, STAGED};
+use crate::format::{RECORDS, STAGED, staged_write};
+use crate::io::Event;
 use crate::log::{Base, Log};
 use crate::sync_state::SyncState;
 

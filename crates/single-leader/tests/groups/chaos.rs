@@ -9,7 +9,7 @@ use quorate_core::NodeId;
 use quorate_sim::check::{Budget, Register};
 use quorate_sim::faults::DiskPromise;
 use quorate_sim::{Faults, Promise, Run, Seeds, Violation};
-use quorate_single_leader::protocol::{Body, Node, Reply, Request};
+use quorate_single_leader::protocol::{Message, Node, Reply, Request};
 use quorate_single_leader::{Acknowledge, Change, Error, Freshness, Promotion};
 
 use super::{REGISTER, acknowledged, cluster, has_leader, is_even, lost, put, records, seeds, status};
@@ -201,10 +201,15 @@ fn a_promotion_without_fencing_is_caught() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 fn a_wiped_replica_that_counts_is_caught() {
+    const PULL: u8 = 2;
     caught("a wiped replica counts", Promotion::Lossless, |book| {
         book.borrow_mut().tamper = Some(|message| {
-            if let Body::Pull { is_full, witness, after, .. } = &mut message.body {
-                (*is_full, *witness) = (true, Some(*after));
+            let bytes = super::encoded(message);
+            if bytes[1] == PULL {
+                // After the header and the ID come the position, the durable index, the flag of a replica
+                // that has caught up, and the optional witness. Nine more bytes end the pull.
+                let (start, after, end) = (&bytes[..114], &bytes[74..106], &bytes[bytes.len() - 9..]);
+                *message = Message::decode([start, &[1, 1], after, end].concat().into()).expect("a pull");
             }
         });
     });

@@ -38,10 +38,15 @@ use quorate_sim::{Run, Seeds, Violation, World};
 use quorate_single_leader::protocol::{
     Input, Message, Node, Output, RECORDS, Recovered, Reply, Request, RequestId,
 };
-use quorate_single_leader::{Change, Config, Error, Event, Mark, Status, wire};
+use quorate_single_leader::{Change, Config, Error, Event, Mark, Status};
 use quorate_storage::{SimulatedStorage, Storage};
 
 use crate::world::{Book, Effect, Happening, Host, Machine};
+
+fn encoded(message: &Message) -> Vec<u8> {
+    let (head, slices) = message.encode();
+    [vec![head], slices].concat().concat()
+}
 
 impl Machine for Node {
     crate::world::alike_in_both_cores!();
@@ -58,8 +63,7 @@ impl Machine for Node {
     }
 
     fn carried(message: &Self::Message) -> Self::Message {
-        let (head, slices) = wire::encode(message);
-        wire::decode([vec![head], slices].concat().concat().into()).expect("an encoded message decodes")
+        Message::decode(encoded(message).into()).expect("an encoded message decodes")
     }
 
     fn leads(&self) -> bool {

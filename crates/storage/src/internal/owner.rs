@@ -6,7 +6,6 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 
 use crate::error::InvalidConfig;
-use crate::{StateName, Write};
 
 /// The error for storage that `node` does not own. Format 1 does not always name the `owner`.
 pub fn wrong_node(node: NodeId, owner: Option<NodeId>) -> InvalidConfig {
@@ -18,15 +17,16 @@ pub fn wrong_node(node: NodeId, owner: Option<NodeId>) -> InvalidConfig {
     InvalidConfig::conflict("node", reason)
 }
 
-/// Checks the `stored` entry, or returns the write that creates it.
-pub fn bind(name: StateName, stored: Option<&Bytes>, node: NodeId) -> Result<Option<Write>, InvalidConfig> {
-    let Some(stored) = stored else {
-        let value = [&[VERSION][..], &node.get().to_le_bytes()].concat();
-        return Ok(Some(Write::State { name, value: value.into() }));
-    };
+/// The entry that names `node`.
+pub fn entry(node: NodeId) -> Bytes {
+    [&[VERSION][..], &node.get().to_le_bytes()].concat().into()
+}
+
+/// Checks that the `stored` entry names `node`.
+pub fn check(stored: &[u8], node: NodeId) -> Result<(), InvalidConfig> {
     let owner = stored.strip_prefix(&[VERSION]).and_then(<[u8]>::first_chunk);
     match owner.map(|id| NodeId::new(u64::from_le_bytes(*id))) {
-        Some(owner) if owner == node => Ok(None),
+        Some(owner) if owner == node => Ok(()),
         Some(owner) => Err(wrong_node(node, Some(owner))),
         None => {
             Err(InvalidConfig::conflict("recovered", "stored metadata is corrupt or from a newer version"))

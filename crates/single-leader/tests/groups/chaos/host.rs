@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Buf;
 use quorate_core::{BootId, NodeId, Time};
 use quorate_sim::faults::DiskPromise;
 use quorate_sim::node::Start;
 use quorate_sim::{Action, Event};
+use quorate_single_leader::Config;
 use quorate_single_leader::protocol::{Message, Node, Recovered, Request};
-use quorate_single_leader::{Config, wire};
 use quorate_storage::SimulatedStorage;
 
 use crate::groups::disks;
@@ -86,7 +87,7 @@ impl quorate_sim::Node for Server {
         Some(match self.host.poll()? {
             Action::Send { to, message } if self.rate == 0 => Action::Send { to, message },
             Action::Send { to, message } => {
-                let (head, payloads) = wire::encode(&message);
+                let (head, payloads) = message.encode();
                 let bytes = head.len() + payloads.iter().map(|payload| payload.len()).sum::<usize>();
                 let busy_until = self.busy_until.entry(to).or_default();
                 *busy_until = self.now.max(*busy_until) + Duration::from_secs(bytes as u64) / self.rate;
@@ -105,7 +106,10 @@ impl quorate_sim::Node for Server {
     }
 
     fn digest(message: &Message) -> Option<u64> {
-        Some(message.epoch.number ^ message.boot.get())
+        // The header has the sender's process incarnation and the number of its epoch here.
+        let (head, _) = message.encode();
+        let mut numbers = &head[34..50];
+        Some(numbers.get_u64_le() ^ numbers.get_u64_le())
     }
 
     fn prominent(&self) -> bool {

@@ -79,23 +79,34 @@ pub struct Running<C: Hosted> {
     pub stop_checks: Mailbox,
 }
 
-/// Checks that a node fits its transport, then creates its core from the stored state.
+/// Checks that a node fits its transport and that the storage is of its cluster, then creates its core.
+///
+/// `read` converts an older format and returns the stored state. It runs on the blocking pool if the storage
+/// blocks.
 pub async fn open<R: Send + 'static, C>(
     transport: &dyn Transport,
     node: NodeId,
     limits: &[(&'static str, usize)],
-    storage: impl Storage,
-    read: fn(&dyn Storage) -> Result<R, StorageError>,
+    mut storage: impl Storage,
+    read: impl FnOnce(&mut dyn Storage) -> Result<R, StartError> + Send + 'static,
     new: impl FnOnce(R, BootId) -> Result<C, InvalidConfig>,
-) -> Result<(C, Box<dyn Storage>), StartError> {
+) -> Result<(C, ClusterName, Box<dyn Storage>), StartError> {
     check_node(transport, node)?;
     fit(transport, limits)?;
     let boot = quorate_driver::simulation::random()
         .map_or_else(getrandom::u64, Ok)
         .map_err(|error| StartError::Random(error.to_string()))?;
+    let cluster = transport.local().cluster;
+    let adopting = transport.adopted_cluster();
+    let check_and_read = move |storage: &mut dyn Storage| -> Result<_, StartError> {
+        let name = ClusterName::check(&storage.recover()?.states, cluster, adopting)?;
+        Ok((name, read(storage)?))
+    };
     let opened = async {
-        let (recovered, storage) = recover(storage.blocks(), move || Ok((read(&storage)?, storage))).await?;
-        Ok((new(recovered, BootId::new(boot))?, Box::new(storage) as Box<dyn Storage>))
+        let blocks = storage.blocks();
+        let (result, storage) = recover(blocks, move || Ok((check_and_read(&mut storage), storage))).await?;
+        let (name, recovered) = result?;
+        Ok((new(recovered, BootId::new(boot))?, name, Box::new(storage) as Box<dyn Storage>))
     };
     opened.await.inspect_err(|error| tracing::error!(target: LOG_TARGET, %node, "node cannot start: {error}"))
 }

@@ -1,21 +1,40 @@
-//! The bytes of the extensions of wire format 1, as release 0.1.3 sends them. Later releases may only append
-//! fields to a hello.
+//! The bytes of each message. A change breaks the rolling upgrade. Later releases may only append fields to a
+//! hello.
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, StoreId};
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::{decode, encode};
-use crate::envelope::{Entries, Envelope, Fetched, HandshakeId, Hello, Payload};
+use super::tests::{encoded, samples};
+use super::{Entries, Fetched, HandshakeId, Hello, Message, Payload};
 use crate::metadata::Settings;
-use crate::{Acknowledge, Epoch, Mark, wire};
+use crate::{Acknowledge, Epoch, Mark};
+
+#[test]
+fn the_layouts_are_frozen() {
+    let found: Vec<(&str, usize, u64)> =
+        samples().into_iter().map(|(name, bytes)| (name, bytes.len(), xxh3_64(&bytes))).collect();
+    let frozen = [
+        ("claim", 74, 0xb6d0c2159bd3093a),
+        ("pull", 157, 0x306f22a6b18f6c43),
+        ("entries", 148, 0x805b66311d13db80),
+        ("no match", 190, 0x67e380a97f7ba4be),
+        ("fetch keys", 88, 0x09188ef4180b2b60),
+        ("fetch all", 79, 0x754870191e95489d),
+        ("fetched", 119, 0xd407480d6a43e34a),
+        ("probe", 74, 0x549fe6f236bc3815),
+        ("position", 140, 0xae6232950e132309),
+    ];
+    assert_eq!(found, frozen, "{found:#x?}");
+}
 
 #[test]
 fn the_handshake_is_frozen() {
     let id = HandshakeId::of(RECIPIENT);
-    let hello = |leader, acknowledge, has_extensions| {
+    let hello = |leader, acknowledge| {
         let settings = Settings { acknowledge, members: [NodeId::new(11)].into() };
         let acknowledged = Mark { index: 7, ..LAST };
-        Payload::Hello(id, Hello::V2 { last: LAST, acknowledged, leader, settings, has_extensions })
+        Payload::Hello(id, Hello { last: LAST, acknowledged, leader, settings })
     };
     // A page with one record, whose length follows.
     let page = format!("01 07 {SENDER} 0900000000000080 0000000000000000 01000000 00000000");
@@ -23,22 +42,28 @@ fn the_handshake_is_frozen() {
     assert_frozen(&[
         (Payload::Handshake(id), &format!("01 08 {SENDER} 0900000000000080")),
         (
-            Payload::Hello(id, Hello::V1 { last: LAST }),
-            &format!("01 09 {SENDER} 0900000000000080 {LAST_BYTES} 00 00"),
+            hello(None, Acknowledge::Asynchronous),
+            &format!("{page} 4f000000 ffffffff {marks} 00 00 01000000 0b00000000000000 01"),
         ),
         (
-            hello(None, Acknowledge::Asynchronous, false),
-            &format!("{page} 4f000000 ffffffff {marks} 00 00 01000000 0b00000000000000 00"),
-        ),
-        (
-            hello(None, Acknowledge::SemiSynchronous(2), true),
+            hello(None, Acknowledge::SemiSynchronous(2)),
             &format!("{page} 4f000000 ffffffff {marks} 00 02 01000000 0b00000000000000 01"),
         ),
         (
-            hello(Some(NodeId::new(10)), Acknowledge::Synchronous, true),
+            hello(Some(NodeId::new(10)), Acknowledge::Synchronous),
             &format!("{page} 57000000 ffffffff {marks} 01 0a00000000000000 ff 01000000 0b00000000000000 01"),
         ),
     ]);
+    for outdated in [
+        format!("01 09 {SENDER} 0900000000000080 {LAST_BYTES} 00 00"),
+        format!("{page} 4e000000 ffffffff {marks} 00 00 01000000 0b00000000000000"),
+        format!("{page} 4f000000 ffffffff {marks} 00 00 01000000 0b00000000000000 00"),
+    ] {
+        let digits = outdated.replace(' ', "");
+        let bytes =
+            (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap());
+        assert_eq!(Message::decode(bytes.collect::<Bytes>()).unwrap().payload, Payload::OutdatedHello(id));
+    }
 }
 
 #[test]
@@ -88,11 +113,11 @@ fn the_protocol_id_is_frozen() {
 // A new variant does not compile until it is listed here. Give it a case above.
 const _: fn(Payload) = |payload| match payload {
     Payload::Handshake(_)
-    | Payload::Hello(_, Hello::V1 { .. } | Hello::V2 { .. })
+    | Payload::Hello(..)
+    | Payload::OutdatedHello(_)
     | Payload::Entries(_)
-    | Payload::Fetched(_) => {}
-    // These are plain messages of format 1, which the tests of `quorate-replication` freeze.
-    Payload::Claim { .. }
+    | Payload::Fetched(_)
+    | Payload::Claim { .. }
     | Payload::Probe { .. }
     | Payload::Position { .. }
     | Payload::Pull(_)
@@ -105,18 +130,17 @@ const _: fn(Payload) = |payload| match payload {
 fn assert_frozen(cases: &[(Payload, &str)]) {
     let mut changed = Vec::new();
     for (payload, expected) in cases {
-        let envelope = Envelope {
+        let message = Message {
             history: StoreId::new(1),
             store: StoreId::new(2),
             boot: BootId::new(3),
             epoch: LAST.epoch,
             payload: payload.clone(),
         };
-        let (head, payloads) = wire::encode(&encode(envelope.clone()));
-        let bytes = Bytes::from([head.to_vec(), payloads.concat()].concat());
+        let bytes = encoded(&message);
         let actual = bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat();
         if actual == expected.replace(' ', "") {
-            assert_eq!(decode(wire::decode(bytes).unwrap(), RECIPIENT), Ok(envelope));
+            assert_eq!(Message::decode(bytes), Ok(message));
         } else {
             changed.push(format!("{payload:?} is now {actual}"));
         }

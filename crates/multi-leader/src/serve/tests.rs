@@ -5,18 +5,29 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_clocks::VersionVector;
 use quorate_core::{BootId, Core, NodeId, Time};
-use quorate_multi_leader::Scope;
-use quorate_multi_leader::protocol::{Input, Message, Node, Output, Place, Recovered, RequestId};
 use quorate_storage::MemoryStorage;
 
-use super::last_writer;
-use super::put;
+use crate::message::{Changes, Header, Message, Page, Payload, Pull};
+use crate::place::Place;
+use crate::protocol::{Input, Node, Output, Recovered, Request, RequestId};
+use crate::{Config, Conflicts, Scope};
+
+fn pull_at(call: u64, place: Option<Place>) -> Input {
+    let header = Header { roster: vec![(2, 2)], ..Header::default() };
+    let known = VersionVector::new();
+    let pull = Pull { call, place, known, hold: true, policy: 0, wants_ages: false, is_skipping: false };
+    Input::Message { from: NodeId::new(2), message: Message::new(Payload::Pull(header, pull)) }
+}
+
+fn put(key: &str, value: &str) -> Request {
+    Request::Write { key: key.to_owned().into(), value: Some(value.to_owned().into()), seen: None }
+}
 
 #[test]
 fn a_read_for_a_superseded_pull_does_not_block_the_next_pull() {
     let mut storage = MemoryStorage::random().expect("randomness");
     let recovered = Recovered::read(&storage).expect("readable storage");
-    let config = last_writer(1).link(2);
+    let config = Config::new(1).conflicts(Conflicts::LastWriter).link(2);
     let (idle, mut now) = (config.idle, Time::from_millis(1));
     let mut node = Node::new(config, &recovered, BootId::new(0), now).expect("a valid configuration");
     let mut run = |node: &mut Node| {
@@ -27,11 +38,12 @@ fn a_read_for_a_superseded_pull_does_not_block_the_next_pull() {
                     let finished = work.carry_out(&mut storage).expect("memory storage does not fail");
                     node.handle(now, Input::Finished(finished));
                 }
-                Output::Send {
-                    message: Message::Changes { call, place, .. } | Message::Part { call, place, .. },
-                    ..
-                } => {
-                    answers.push((call, place.store));
+                Output::Send { message, .. } => {
+                    if let Payload::Changes(_, Changes { call, place, .. })
+                    | Payload::Page(_, Page { call, place, .. }) = *message.0
+                    {
+                        answers.push((call, place.store));
+                    }
                 }
                 _ => {}
             }
@@ -42,13 +54,10 @@ fn a_read_for_a_superseded_pull_does_not_block_the_next_pull() {
     node.handle(Time::from_millis(1), Input::Wall(Time::from_millis(1_700_000_000_000)));
     node.handle(Time::from_millis(1), Input::Request { id: RequestId(1), request: put("key", "value") });
     run(&mut node);
-    let message = Message::Pull { call: 0, place: None, known: VersionVector::new(), hold: true, settles: 0 };
-    node.handle(Time::from_millis(1), Input::Message { from: NodeId::new(2), message });
+    node.handle(Time::from_millis(1), pull_at(0, None));
     let (_, store) = run(&mut node)[0];
     let pull = |call, position, cursor| {
-        let place = Some(Place { store, scope: Scope::everything(), position, cursor });
-        let message = Message::Pull { call, place, known: VersionVector::new(), hold: true, settles: 0 };
-        Input::Message { from: NodeId::new(2), message }
+        pull_at(call, Some(Place { store, scope: Scope::everything(), position, cursor }))
     };
     // The peer resynchronizes, and the change index is being read for it.
     node.handle(Time::from_millis(2), pull(1, 0, Some(Bytes::from_static(b"a"))));

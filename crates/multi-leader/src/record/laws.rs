@@ -7,8 +7,9 @@ use proptest::prelude::*;
 use quorate_clocks::hybrid::HybridStamp;
 use quorate_clocks::{Dot, VersionVector};
 use quorate_core::StoreId;
-use quorate_multi_leader::protocol::Record;
-use quorate_multi_leader::{Conflicts, Scope, Version};
+
+use super::Record;
+use crate::{Conflicts, Scope, Version};
 
 const SITES: usize = 4;
 

@@ -1,39 +1,57 @@
-//! The bytes of the reserved entries that extend wire format 1, as release 0.1.3 sends them. Later releases
-//! may only add entries.
+//! The bytes of each message. A change breaks the rolling upgrade. Later releases may only add reserved entries.
 
+use bytes::Bytes;
 use quorate_clocks::VersionVector;
 use quorate_core::StoreId;
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::{decode, encode};
-use crate::envelope::{Changes, Envelope, Header, Page, Payload, Protocol, Pull};
-use crate::protocol::Place;
-use crate::{Scope, wire};
+use super::tests::{header, samples, without_reserved};
+use super::{Changes, Message, Page, Payload, Pull};
+use crate::Scope;
+use crate::place::Place;
+
+/// The later tests add the reserved entries.
+#[test]
+fn the_layouts_are_frozen() {
+    let summary = |(name, message)| {
+        let bytes = without_reserved(&message);
+        (name, bytes.len(), xxh3_64(&bytes))
+    };
+    let found: Vec<(&str, usize, u64)> = samples().into_iter().map(summary).collect();
+    let frozen = [
+        ("first pull", 52, 0xa86ace4e277eccaf),
+        ("pull", 94, 0x9750343c6e25db79),
+        ("changes", 224, 0xcd483b802246ec5c),
+        ("page", 225, 0xcd0fd971000c7109),
+        ("fetch", 24, 0x3b9b252042348ed6),
+        ("fetched", 139, 0x8e31bdc6300de1fd),
+    ];
+    assert_eq!(found, frozen, "{found:#x?}");
+}
 
 #[test]
 fn pulls_are_frozen() {
     let pull = |wants_ages, is_skipping| {
-        Payload::Pull(Pull {
-            call: 1,
-            place: None,
-            known: vector(9),
-            hold: true,
-            policy: 2,
-            wants_ages,
-            is_skipping,
-        })
+        Payload::Pull(
+            header(),
+            Pull { call: 1, place: None, known: vector(9), hold: true, policy: 2, wants_ages, is_skipping },
+        )
     };
     let start = "01 01 0100000000000000 02 01 00";
+    let outdated = format!("{start} 45000000 04 {KNOWN} {SENDER} 12 {CLUSTER}");
+    let digits = outdated.replace(' ', "");
+    let bytes = (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap());
     assert_frozen(&[
-        (pull(false, None), &format!("{start} 45000000 04 {KNOWN} {SENDER} 12 {CLUSTER}")),
+        (Payload::Outdated(bytes.collect::<Bytes>()), &outdated),
         (
-            pull(true, Some(false)),
+            pull(true, false),
             &format!(
                 "{start} 56000000 05 {KNOWN} {SENDER} 16 {CLUSTER} \
                  ff71756f726174 05 0000000000000000 02"
             ),
         ),
         (
-            pull(false, Some(true)),
+            pull(false, true),
             &format!(
                 "{start} 56000000 05 {KNOWN} {SENDER} 12 {CLUSTER} \
                  ff71756f726174 05 0000000000000000 04"
@@ -45,7 +63,10 @@ fn pulls_are_frozen() {
 #[test]
 fn batches_of_changes_are_frozen() {
     let changes = |known, ages| {
-        Payload::Changes(Changes { call: 1, place: place(), behind: 4, records: Vec::new(), known, ages })
+        Payload::Changes(
+            header(),
+            Changes { call: 1, place: place(), behind: 4, records: Vec::new(), known, ages },
+        )
     };
     let start = format!("01 02 0100000000000000 {PLACE} 0400000000000000 00000000 01");
     assert_frozen(&[
@@ -64,15 +85,18 @@ fn batches_of_changes_are_frozen() {
 #[test]
 fn pages_are_frozen() {
     let page = |evicted, is_partial| {
-        Payload::Page(Page {
-            call: 1,
-            place: place(),
-            from: "f".into(),
-            records: Vec::new(),
-            known: vector(9),
-            evicted,
-            is_partial,
-        })
+        Payload::Page(
+            header(),
+            Page {
+                call: 1,
+                place: place(),
+                from: "f".into(),
+                records: Vec::new(),
+                known: vector(9),
+                evicted,
+                is_partial,
+            },
+        )
     };
     let start = format!("01 03 0100000000000000 {PLACE} 01000000 66 00000000");
     assert_frozen(&[
@@ -95,22 +119,20 @@ fn the_protocol_id_is_frozen() {
 
 // A new variant does not compile until it is listed here. Give it a case above.
 const _: fn(Payload) = |payload| match payload {
-    Payload::Pull(_) | Payload::Changes(_) | Payload::Page(_) => {}
-    // These have no reserved entries. The tests of `quorate-replication` freeze them.
-    Payload::Fetch { .. } | Payload::Fetched { .. } => {}
+    Payload::Pull(..) | Payload::Changes(..) | Payload::Page(..) => {}
+    Payload::Fetch { .. } | Payload::Fetched { .. } | Payload::Outdated(_) => {}
 };
 
 /// Checks both directions. Bytes are in hexadecimal, and a failure lists all payloads whose bytes differ.
 #[track_caller]
 fn assert_frozen(cases: &[(Payload, &str)]) {
-    let header = Header { boot: 1, wall: 2, witness: 3, digest: 4, roster: vec![(5, 6)] };
     let mut changed = Vec::new();
     for (payload, expected) in cases {
-        let envelope = Envelope { protocol: Protocol::V2(header.clone()), payload: payload.clone() };
-        let bytes = wire::encode(&encode(envelope.clone()));
+        let message = Message::new(payload.clone());
+        let bytes = message.encode();
         let actual = bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat();
         if actual == expected.replace(' ', "") {
-            assert_eq!(decode(wire::decode(bytes).unwrap()), envelope);
+            assert_eq!(Message::decode(bytes), Ok(message));
         } else {
             changed.push(format!("{payload:?} is now {actual}"));
         }
