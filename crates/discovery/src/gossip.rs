@@ -135,7 +135,7 @@ impl Node {
         let key = owned.take().map_or_else(|| self.membership.claim_key(KEY), Ok).map_err(|_| {
             Error::Refused("another `Gossip` has instances on this node; clone that one".to_owned())
         })?;
-        owned.insert(key).set_plain_while_alone(wire::encode(&claims)).map_err(|error| match error {
+        owned.insert(key).set(wire::encode(&claims)).map_err(|error| match error {
             quorate_membership::Error::MetadataTooLarge { len, .. } => Error::Refused(format!(
                 "this node's instances and other metadata need {len} bytes, over gossip's limit of {METADATA_MAX}; \
                  use fewer labels or a registry"
@@ -214,8 +214,8 @@ const KEY: &str = "quorate.discovery";
 const ISOLATION_MAX: Duration = Duration::from_secs(60);
 const JOIN_WAIT: Duration = Duration::from_secs(2);
 
-/// A member's claims in one service. They are its plain metadata if it has no other, and always in release
-/// 0.1.1.
+/// A member's claims in one service. A member of the last release sends them as its plain metadata if it
+/// has no other.
 fn claims(member: &Member, service: &str) -> Vec<Claim> {
     let mut claims: Vec<Claim> =
         wire::decode(member.value(KEY).unwrap_or(member.metadata())).unwrap_or_default();

@@ -30,17 +30,7 @@ impl MetadataKey {
     /// [`Error::MetadataTooLarge`] if the node's metadata would not fit, or [`Error::NotQueued`]. The old
     /// value stays.
     pub fn set(&self, value: impl Into<Bytes>) -> Result<(), Error> {
-        self.publish(Value { bytes: value.into(), may_be_plain: false })
-    }
-
-    /// Like `set`, but while the node has no other metadata, the value is sent as its plain metadata. Release
-    /// 0.1.1 of `quorate-discovery` reads it there.
-    #[doc(hidden)]
-    pub fn set_plain_while_alone(&self, value: impl Into<Bytes>) -> Result<(), Error> {
-        self.publish(Value { bytes: value.into(), may_be_plain: true })
-    }
-
-    fn publish(&self, value: Value) -> Result<(), Error> {
+        let value = value.into();
         let node = self.node.upgrade().ok_or(Error::NotQueued(quorate_driver::Error::NotRunning))?;
         node.change_metadata(|metadata| drop(metadata.keys.insert(self.key.clone(), Some(value))))
     }
@@ -59,13 +49,7 @@ impl Drop for MetadataKey {
 pub(crate) struct Metadata {
     pub(crate) plain: Bytes,
     /// The claimed keys. One without a value is not sent.
-    pub(crate) keys: BTreeMap<Arc<str>, Option<Value>>,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Value {
-    bytes: Bytes,
-    may_be_plain: bool,
+    pub(crate) keys: BTreeMap<Arc<str>, Option<Bytes>>,
 }
 
 impl Metadata {
@@ -75,19 +59,17 @@ impl Metadata {
 
     pub(crate) fn encode(&self) -> Result<Bytes, Error> {
         let values = Vec::from_iter(self.keys.iter().filter_map(|(key, value)| Some((key, value.as_ref()?))));
-        let encoded = match values[..] {
-            // Plain bytes that look like keyed ones are wrapped too.
-            [] if decode(&self.plain).is_none() => self.plain.clone(),
-            [(_, value)] if value.may_be_plain && self.plain.is_empty() => value.bytes.clone(),
-            _ => {
-                let mut out = MAGIC.to_vec();
-                put(&mut out, &self.plain);
-                for (key, value) in values {
-                    put(&mut out, key.as_bytes());
-                    put(&mut out, &value.bytes);
-                }
-                out.into()
+        // Plain bytes that look like keyed ones are wrapped too.
+        let encoded = if values.is_empty() && decode(&self.plain).is_none() {
+            self.plain.clone()
+        } else {
+            let mut out = MAGIC.to_vec();
+            put(&mut out, &self.plain);
+            for (key, value) in values {
+                put(&mut out, key.as_bytes());
+                put(&mut out, value);
             }
+            out.into()
         };
         check_metadata(&encoded).map(|()| encoded)
     }
@@ -126,7 +108,7 @@ mod tests {
     use super::*;
 
     fn keyed(plain: &[u8], key: &str, value: &[u8]) -> Bytes {
-        let value = Value { bytes: Bytes::copy_from_slice(value), may_be_plain: false };
+        let value = Bytes::copy_from_slice(value);
         Metadata { plain: Bytes::copy_from_slice(plain), keys: [(key.into(), Some(value))].into() }
             .encode()
             .unwrap()

@@ -67,8 +67,7 @@ use crate::tcp::Tcp;
 /// [`connections_max`](crate::EndpointConfig::connections_max) bounds their number.
 ///
 /// A reverse connection is also used when a peer's address fails or takes over 500 ms, as after a move,
-/// unless the address came from `set_peer` or [`Builder::peer`]. Nodes of release 0.1.0 do not open reverse
-/// connections.
+/// unless the address came from `set_peer` or [`Builder::peer`].
 ///
 /// # Unreachable peers
 ///

@@ -310,7 +310,7 @@ pub(crate) async fn accept(
     loop {
         let mut theirs = receive(stream, reader).await?;
         let mut ours = answer(&theirs);
-        // Release 0.1.2 reads only the first ID.
+        // The reply names the cluster as the dialler does.
         if ours.adopted == Some(theirs.identity.cluster) {
             ours.identity.cluster = theirs.identity.cluster;
         }

@@ -100,7 +100,7 @@ async fn answers_a_ping(stream: &mut DuplexStream) -> bool {
 #[tokio::test(start_paused = true)]
 async fn the_later_arrival_is_kept_unless_its_number_is_just_behind() {
     let behind = [(2, 1), (0x1_0000, 1), (1, 0xff_ffff)];
-    // Earlier releases send zero.
+    // Zero stands for no number.
     let others = [(1, 2), (1, 1), (0x1_0001, 1), (0xff_ffff, 1), (0, 0), (1, 0), (0, 0xff_ffff)];
     for numbers in behind.iter().chain(&others) {
         let lines = Lines::default();

@@ -255,12 +255,11 @@ async fn reverse_connections_are_renewed_without_loss() {
     assert!(lines.dialled().len() >= 8, "both connections were renewed: {}", lines.dialled().len());
 }
 
-/// Release 0.1.0 answers a hello that expects another node with its own hello, and then closes the stream.
 #[tokio::test(start_paused = true)]
-async fn a_seed_of_the_first_release_is_dialled() {
+async fn a_seed_that_closes_the_stream_after_an_inquiry_is_dialled_again() {
     let wires = Wires::default();
     let (two, mut streams) = (wires.start(2, 2, config()), wires.by_hand("9"));
-    let released = async {
+    let seed = async {
         loop {
             let (mut stream, mut theirs) = (streams.recv().await.unwrap(), [0; 96]);
             stream.read_exact(&mut theirs).await.unwrap();
@@ -271,14 +270,14 @@ async fn a_seed_of_the_first_release_is_dialled() {
             }
         }
     };
-    let (dialled, _stream) = tokio::join!(two.dial("9"), released);
+    let (dialled, _stream) = tokio::join!(two.dial("9"), seed);
     assert_eq!(dialled.expect("nine listens"), NodeId::new(9));
     assert!(matches!(two.events().next().await, Some(PeerEvent::Up { .. })));
 }
 
 /// It would treat an invitation as a protocol violation.
 #[tokio::test(start_paused = true)]
-async fn an_unconfigured_peer_of_the_first_release_is_not_asked_for_a_reverse_connection() {
+async fn an_unconfigured_peer_that_accepts_no_invitations_is_not_asked_for_a_reverse_connection() {
     let wires = Wires::default();
     let two = wires.start(2, 2, config());
     let mut stream = wires.dial("2").unwrap();

@@ -92,8 +92,7 @@
 //!
 //! Messages that are queued while a frame is being sent share the next frame, so a slow send limits the bytes
 //! per second and not the messages. Urgent lanes fill a frame first, but each waiting lane goes first in at
-//! least one frame of five. A peer that runs release 0.1.3 gets one message per frame. So does a peer behind
-//! a [`Sender`], until a [probe](Sender#frame-size) has shown that the channel carries full frames.
+//! least one frame of five.
 //!
 //! A frame has a header of 78 bytes, and up to 34 more for each message. A return address adds its length
 //! plus 3 bytes. The payload is copied once, or twice with a return address. A fragmented body is copied
@@ -109,7 +108,6 @@ mod medium;
 mod node;
 mod outbox;
 mod peer;
-mod probe;
 mod reader;
 mod retries;
 mod suspended;

@@ -325,8 +325,7 @@ async fn a_request_has_the_bytes_of_format_1() {
     let (one, _two, _) = broker.pair();
     let (tap, mut frames) = mpsc::unbounded_channel();
     broker.filter(move |_, _, frame| {
-        let frame = bus::without_greeting(frame);
-        tap.send(frame.clone()).unwrap();
+        tap.send(bus::without_greeting(frame.clone())).unwrap();
         vec![frame]
     });
     one.call(TWO, message(2).on_channel(9).within(SECOND)).await.unwrap();

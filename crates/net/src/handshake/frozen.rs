@@ -1,4 +1,4 @@
-//! The bytes of the hello's extensions, as release 0.1.3 sends them. `frame/frozen.rs` has the rest of the
+//! The bytes of the hello's extensions. `frame/frozen.rs` has the rest of the
 //! format.
 
 use quorate_core::{BootId, ClusterId, NodeId};

@@ -48,7 +48,7 @@ impl Route {
             let opened = location.opened.take_if(|_| self.class == Class::Main);
             (opened, location.found.clone(), location.address.clone().ok_or_else(no_address)?)
         };
-        // A node of release 0.1.0 closes the stream after identifying itself.
+        // The peer may have closed the stream since it identified itself.
         if let Some(stream) = opened {
             if let Ok(dialled) = self.shake(stream, continues).await {
                 return Ok(dialled);

@@ -17,8 +17,7 @@ use crate::Tenant;
 use crate::error::WireError;
 use crate::internal::wire::Reader;
 
-/// What a backup file says about itself. The optional fields are `None` in format 1, which release 0.1.1
-/// wrote.
+/// What a backup file says about itself. The optional fields are `None` in format 1.
 #[doc(alias("manifest", "verify backup"))]
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -39,8 +38,8 @@ pub struct BackupInfo {
     /// Whether the node had caught up. For a multi-leader site: with each linked site, at some time since it
     /// started.
     pub was_caught_up: Option<bool>,
-    /// Whether all undelivered hints are included. It is `false` if the hint log could not be read. Releases
-    /// up to 0.1.5 also left the hints out if the application used the keyspace `0xffff_ff48`.
+    /// Whether all undelivered hints are included. It is `false` if the hint log could not be read. An older
+    /// backup also lacks the hints if the application used the keyspace `0xffff_ff48`.
     pub has_all_hints: Option<bool>,
 }
 

@@ -102,7 +102,7 @@ impl RedbOptions {
     /// - Dropping the storage moves all records to the main table, and so does opening the file without a
     ///   journal. That can write a page for each record. If the disk lacks the space, the drop keeps the
     ///   journal, and such an open fails.
-    /// - Releases up to 0.1.3 refuse a file that still has a journal, as after a crash.
+    /// - A file that still has a journal, as after a crash, has version 2. A reader of version 1 refuses it.
     /// - A corrupt page that a sync meets is [`StorageError::Failed`], because the outcome of that sync is
     ///   unknown.
     ///

@@ -19,8 +19,6 @@ pub(super) type Reply = oneshot::Sender<Result<Bytes, CallError>>;
 pub(super) struct Connection {
     /// `None` until the handshake is complete.
     pub(super) remote: Option<Remote>,
-    /// Whether the peer's greeting has said that it reads frames with several fragments.
-    pub(super) reads_batches: bool,
     outboxes: [Outbox; 3],
     turns: Turns,
     /// For each lane, the packet that is being reassembled.
@@ -137,8 +135,8 @@ impl Connection {
             .push(ticket, Packet { head: Head::of_call(kind, call), expires: None, body });
     }
 
-    /// Takes the fragments for one frame: as many as the frame, the window and `may_batch` allow.
-    pub(super) fn next_fragments(&mut self, may_batch: bool, config: &Config) -> Vec<Fragment> {
+    /// Takes the fragments for one frame: as many as the frame and the window allow.
+    pub(super) fn next_fragments(&mut self, config: &Config) -> Vec<Fragment> {
         if self.remote.is_none() {
             return Vec::new();
         }
@@ -147,11 +145,11 @@ impl Connection {
             self.sent += greeting.cost();
             return vec![greeting];
         }
-        let overhead = if may_batch { frame::BATCHED_BYTES_MAX } else { frame::SINGLE_BYTES_MAX };
+        let overhead = frame::BATCHED_BYTES_MAX;
         let mut room = config.frame_bytes_max - frame::HEADER_BYTES;
         let mut fragments = Vec::new();
         for lane in self.turns.order() {
-            while room > overhead && (may_batch || fragments.is_empty()) {
+            while room > overhead {
                 let Some(fragment) = self.next_fragment(lane, room - overhead, config) else { break };
                 room -= overhead + fragment.payload.len();
                 fragments.push(fragment);
@@ -268,9 +266,7 @@ impl Connection {
         let Head { kind, call, protocol, channel, deadline } = head;
         let incoming = |body| Incoming { protocol, channel, lane, deadline, body, access };
         match kind {
-            Kind::Message if protocol == frame::GREETING => {
-                self.reads_batches = body.first().is_some_and(|version| *version >= frame::VERSION_BATCH);
-            }
+            Kind::Message if protocol == frame::GREETING => {}
             Kind::Message => return Ok(Some(Arrival::Message(incoming(body)))),
             // Each lane may still carry the cancellations of a full table of calls.
             Kind::Request

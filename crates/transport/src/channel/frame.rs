@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
-use quorate_core::{BootId, ClusterId, NodeId, Rng};
+use quorate_core::{BootId, ClusterId, NodeId};
 use thiserror::Error;
 
 use super::envelope;
@@ -27,17 +27,11 @@ pub(super) struct Header {
     pub(super) body_max: u32,
     /// Whether the sender asks for an answer, which any frame gives.
     pub(super) is_ping: bool,
-    /// A frame with this field set has no fragments, and is no ping.
-    pub(super) probe: Option<Probe>,
-}
-
-/// A test of whether the channel carries large frames.
-#[derive(Clone, Copy)]
-pub(super) enum Probe {
-    /// The frame is padded to this length.
-    Request { frame_bytes: usize },
-    /// A request has arrived whole.
-    Confirmation,
+    /// Whether the frame is padding, with which its sender tests the channel's size limit. It shares no frames
+    /// until it has a confirmation. This node only receives probes.
+    pub(super) is_probe: bool,
+    /// Whether the frame confirms that a probe has arrived whole. It then has no fragments, and is no ping.
+    pub(super) confirms_probe: bool,
 }
 
 /// One end of a connection. A node never reuses an epoch within one boot.
@@ -109,13 +103,13 @@ pub(super) enum FrameError {
 impl Frame {
     /// Uses version 1 if the frame fits it: a heartbeat, or one fragment that is no ping.
     pub(super) fn encode(&self) -> Bytes {
-        if let Some(probe) = self.header.probe {
-            return self.encode_probe(probe);
-        }
         let len: usize = self.fragments.iter().map(|it| BATCHED_BYTES_MAX + it.payload.len()).sum();
         let mut out = BytesMut::with_capacity(HEADER_BYTES + len);
         let heartbeat = if self.header.is_ping { PING } else { PONG };
         match &self.fragments[..] {
+            [] if self.header.confirms_probe => {
+                self.header.encode(VERSION_BATCH, PROBE_CONFIRMATION, &mut out)
+            }
             [] => self.header.encode(VERSION_SINGLE, heartbeat, &mut out),
             [fragment] if !self.header.is_ping => {
                 self.header.encode(VERSION_SINGLE, FRAGMENT, &mut out);
@@ -127,24 +121,6 @@ impl Frame {
                     out.put_u32_le(fragment.encoded_len() as u32);
                     fragment.encode(&mut out);
                 }
-            }
-        }
-        out.freeze()
-    }
-
-    fn encode_probe(&self, probe: Probe) -> Bytes {
-        let mut out = BytesMut::new();
-        match probe {
-            Probe::Confirmation => self.header.encode(VERSION_BATCH, PROBE_CONFIRMATION, &mut out),
-            Probe::Request { frame_bytes } => {
-                self.header.encode(VERSION_BATCH, PROBE_REQUEST, &mut out);
-                out.put_u32_le(frame_bytes as u32);
-                // Zeros would pass a limit that the channel applies after compression.
-                let mut padding = Rng::from_seed(0);
-                while out.len() < frame_bytes {
-                    out.put_u64_le(padding.next_u64());
-                }
-                out.truncate(frame_bytes);
             }
         }
         out.freeze()
@@ -175,9 +151,8 @@ impl Frame {
                 if frame_bytes != received_bytes {
                     return Err(FrameError::Invalid("length"));
                 }
-                header.probe = Some(Probe::Request { frame_bytes });
+                header.is_probe = true;
             }
-            (VERSION_BATCH, PROBE_CONFIRMATION) => header.probe = Some(Probe::Confirmation),
             _ => return Err(FrameError::Invalid("kind")),
         }
         Ok(Self { header, fragments })
@@ -207,7 +182,8 @@ impl Header {
             ack: bytes.try_get_u64_le()?,
             body_max: bytes.try_get_u32_le()?,
             is_ping: kind == PING,
-            probe: None,
+            is_probe: false,
+            confirms_probe: false,
         };
         if header.from.epoch == 0 || header.from.node == header.to.node {
             return Err(FrameError::Invalid("sender"));
@@ -227,12 +203,15 @@ impl End {
 }
 
 impl Fragment {
-    /// The first message of a connection, whose body is the highest version that the sender reads. A node
-    /// that reads only version 1 has no handler for its protocol, and so ignores it.
+    /// The first message of a connection, whose body is the highest version that the sender reads.
     pub(super) fn greeting() -> Self {
         let head = Head { protocol: GREETING, ..Head::of_call(Kind::Message, 0) };
         let payload = Bytes::from_static(&[VERSION_BATCH]);
         Self { lane: Lane::Control, head: Some(head), is_last: true, payload }
+    }
+
+    pub(super) fn is_greeting(&self) -> bool {
+        self.head.is_some_and(|head| head.kind == Kind::Message && head.protocol == GREETING)
     }
 
     /// Its share of the flow-control window. It is never zero, so offsets also reveal lost empty messages.
@@ -307,7 +286,7 @@ fn flag(bytes: &mut Bytes) -> Result<bool, FrameError> {
 /// A frame with at most one fragment.
 const VERSION_SINGLE: u8 = 1;
 /// A frame with any number of fragments.
-pub(super) const VERSION_BATCH: u8 = 2;
+const VERSION_BATCH: u8 = 2;
 const PING: u8 = 0;
 const PONG: u8 = 1;
 const FRAGMENT: u8 = 2;
@@ -320,6 +299,6 @@ pub(super) const HEADER_BYTES: usize = 78;
 const FLAG_BYTES: usize = 3;
 const HEAD_BYTES: usize = 27;
 /// What a fragment needs besides its payload, in version 1.
-pub(super) const SINGLE_BYTES_MAX: usize = FLAG_BYTES + HEAD_BYTES;
+const SINGLE_BYTES_MAX: usize = FLAG_BYTES + HEAD_BYTES;
 /// The same in version 2, which adds the fragment's length.
 pub(super) const BATCHED_BYTES_MAX: usize = 4 + SINGLE_BYTES_MAX;

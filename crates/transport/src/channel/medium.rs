@@ -37,17 +37,8 @@ pub trait Publisher: Send + Sync + 'static {
 /// [`ChannelTransport::start`](super::ChannelTransport::start) takes it. Each node's ID must be known in
 /// advance. Where IDs are generated, as `quorate::cluster::Cluster` does, implement [`Publisher`] instead.
 ///
-/// # Frame size
-///
-/// Set [`Config::frame_bytes_max`](super::Config::frame_bytes_max) to at most the channel's message limit.
-/// Once the sends to a peer have taken 10 ms without a pause, the transport sends a probe of that size.
-/// Messages share frames only after the peer has confirmed a probe. If the channel refuses, drops or
-/// truncates the probe, no message is lost and a warning is logged. The probe is repeated after one
-/// `loss_timeout`, and each further wait is eight times as long. Each new connection needs its own
-/// confirmation.
-///
-/// A probe does end the connection if the channel resets itself on a frame of that size, or needs nearly
-/// `loss_timeout` or longer to carry it. Lower `frame_bytes_max` for such a channel.
+/// Set [`Config::frame_bytes_max`](super::Config::frame_bytes_max) to at most the channel's message limit,
+/// because queued messages fill a frame up to that size.
 #[async_trait]
 pub trait Sender: Send + Sync + 'static {
     /// Sends a frame to the [`Receiver`] of a node. It may wait for room or for an acknowledgement, and may
@@ -58,7 +49,7 @@ pub trait Sender: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// An error is logged and ends the connection to that node, unless the frame is a probe. The transport
+    /// An error is logged and ends the connection to that node. The transport
     /// [reconnects](super#failures) at once.
     async fn send(&self, to: NodeId, frame: Bytes) -> Result<(), Box<dyn Error + Send + Sync>>;
 }

@@ -9,16 +9,15 @@ use quorate_core::{BootId, NodeId};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, broadcast};
 use tokio::task::coop::consume_budget;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{timeout, timeout_at};
 use tracing::warn;
 
 use super::Config;
 use super::connection::{Arrival, Reply, Task};
 use super::envelope::{self, Identity};
-use super::frame::{Fragment, FrameError, HEADER_BYTES, Header, Probe};
+use super::frame::{Fragment, FrameError, HEADER_BYTES, Header};
 use super::medium::Route;
 use super::peer::{Context, Kept, Origin, Outgoing, Peer};
-use super::probe::Prober;
 use super::suspended::Suspended;
 use crate::error::{AddressError, Reason};
 use crate::events::PeerEventSender;
@@ -40,10 +39,6 @@ pub(super) struct Node {
 struct Table {
     peers: BTreeMap<NodeId, Peer>,
     suspended: Suspended,
-    /// The probe backoff of peers that were dropped with an unconfirmed probe, at most `peers_max` of them.
-    /// If the probe has reset the channel, a peer that returned without its backoff would be probed and lost
-    /// again without end.
-    backoffs: BTreeMap<NodeId, Prober>,
 }
 
 impl Table {
@@ -180,16 +175,9 @@ impl Node {
     pub(super) fn tick(&self) {
         let mut table = self.lock();
         let Some(table) = table.as_mut() else { return };
-        table.peers.retain(|node, peer| {
+        table.peers.retain(|_, peer| {
             peer.tick();
-            let is_kept = peer.kept == Kept::Always || !peer.is_lost();
-            if !is_kept && peer.prober.has_unconfirmed_probe() {
-                if table.backoffs.len() >= self.context.config.peers_max {
-                    table.backoffs.pop_first();
-                }
-                table.backoffs.insert(*node, std::mem::take(&mut peer.prober));
-            }
-            is_kept
+            peer.kept == Kept::Always || !peer.is_lost()
         });
     }
 
@@ -261,12 +249,7 @@ impl Node {
         assert!(replaced.is_none_or(|peer| peer.access < access), "only a higher level takes over an ID");
         let wake = Arc::new(Notify::new());
         let writer = Task(self.runtime.spawn(self.clone().write(node, wake.clone())).abort_handle());
-        let prober = match self.route {
-            Route::ById(_) => table.backoffs.remove(&node).unwrap_or_default(),
-            // A `Publisher` must carry full frames.
-            Route::ByAddress(_) => Prober::confirmed(),
-        };
-        let peer = Peer::new(self.context.clone(), node, address, access, prober, wake, writer);
+        let peer = Peer::new(self.context.clone(), node, address, access, wake, writer);
         table.peers.entry(node).or_insert(peer)
     }
 
@@ -300,35 +283,21 @@ impl Node {
     /// Sends one frame at a time. The messages that are queued during a send share the next frame.
     async fn write(self: Arc<Self>, to: NodeId, wake: Arc<Notify>) {
         let mut failures = 0u64;
-        let mut busy_since = Instant::now();
         loop {
-            let next = self.with_peer(to, |peer| {
-                peer.prober.record_busy(busy_since.elapsed());
-                peer.next_frame()
-            });
-            let Some(next) = next else { return };
+            let Some(next) = self.with_peer(to, Peer::next_frame) else { return };
             let Some(outgoing) = next else {
                 match self.with_peer(to, |peer| peer.next_retry()).flatten() {
                     Some(retry) => _ = timeout_at(retry, wake.notified()).await,
                     None => wake.notified().await,
                 }
-                busy_since = Instant::now();
                 continue;
             };
-            let is_probe = matches!(outgoing.frame.header.probe, Some(Probe::Request { .. }));
-            match self.send_frame(to, outgoing).await {
-                Ok(()) => {}
-                // A probe is outside the sequence, so the connection has no gap.
-                Err(error) if is_probe => {
-                    warn!(node = %self.context.local.node, peer = %to, "{error}; that frame was only a probe");
+            if let Err(error) = self.send_frame(to, outgoing).await {
+                failures += 1;
+                if failures.is_power_of_two() {
+                    warn!(node = %self.context.local.node, peer = %to, failures, "{error}; reconnecting");
                 }
-                Err(error) => {
-                    failures += 1;
-                    if failures.is_power_of_two() {
-                        warn!(node = %self.context.local.node, peer = %to, failures, "{error}; reconnecting");
-                    }
-                    self.with_peer(to, |peer| peer.record_failed_send(error));
-                }
+                self.with_peer(to, |peer| peer.record_failed_send(error));
             }
             consume_budget().await;
         }

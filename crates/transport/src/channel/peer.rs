@@ -13,8 +13,7 @@ use tokio::time::Instant;
 
 use super::Config;
 use super::connection::{Arrival, Connection, Remote, Reply, Task};
-use super::frame::{End, Fragment, Frame, Header, Probe};
-use super::probe::Prober;
+use super::frame::{End, Fragment, Frame, Header};
 use super::retries::Retries;
 use crate::error::Reason;
 use crate::events::PeerEventSender;
@@ -59,11 +58,10 @@ pub(super) struct Peer {
     pub(super) kept: Kept,
     /// The level of all frames that this peer accepts.
     pub(super) access: Access,
-    /// Why the latest failed send has failed.
+    /// Why the latest failed send has failed, or why the peer was refused.
     pub(super) last_error: Option<String>,
     /// Wakes the writer.
     pub(super) wake: Arc<Notify>,
-    pub(super) prober: Prober,
     context: Arc<Context>,
     node: NodeId,
     /// The address with which the peer was added. A channel that routes by ID ignores it.
@@ -79,8 +77,6 @@ pub(super) struct Peer {
     /// Set from a broken connection or a failed send until the peer has acknowledged data on a new
     /// connection. A channel that carries only handshakes therefore does not restart the backoff.
     retries: Option<Retries>,
-    /// Whether the last frame was a ping.
-    has_pinged: bool,
     owes_pong: bool,
     /// Whether the peer waits for the confirmation of its probe.
     owes_confirmation: bool,
@@ -93,7 +89,6 @@ impl Peer {
         node: NodeId,
         address: Arc<str>,
         access: Access,
-        prober: Prober,
         wake: Arc<Notify>,
         writer: Task,
     ) -> Self {
@@ -104,7 +99,6 @@ impl Peer {
             access,
             last_error: None,
             wake,
-            prober,
             context,
             node,
             address,
@@ -113,7 +107,6 @@ impl Peer {
             silence: 0,
             ping: Some(End { node, ..End::default() }),
             retries: None,
-            has_pinged: false,
             owes_pong: false,
             owes_confirmation: false,
             _writer: writer,
@@ -171,7 +164,6 @@ impl Peer {
             }
         }
         self.ping.get_or_insert(self.remote());
-        self.prober.tick();
         self.wake.notify_one();
     }
 
@@ -187,7 +179,6 @@ impl Peer {
         self.ping = None;
         self.owes_pong = false;
         self.owes_confirmation = false;
-        self.prober.record_disconnect();
     }
 
     /// After the first failure, new messages wait for a handshake that starts at once. After a further one,
@@ -212,54 +203,25 @@ impl Peer {
         if is_retry_due && self.connection.remote.is_none() {
             self.ping.get_or_insert(self.remote());
         }
-        if let Some(probe) = self.next_probe() {
-            // A probe may be lost, so the pong and the acknowledgement that are owed remain so.
-            let header = Header { probe: Some(probe), ..self.header(self.connection.sent) };
+        if std::mem::take(&mut self.owes_confirmation) {
+            let header = Header { confirms_probe: true, ..self.header(self.connection.sent) };
             return Some(Outgoing {
                 frame: Frame { header, fragments: Vec::new() },
                 address: self.address(),
             });
         }
-        let config = &self.context.config;
         let offset = self.connection.sent;
-        // A ping of version 1 has no room for data, so pings and data take turns.
-        let may_batch = self.connection.reads_batches && self.prober.is_confirmed();
-        let is_turn_of_ping = self.ping.is_some() && !may_batch && !self.has_pinged;
-        let fragments =
-            if is_turn_of_ping { Vec::new() } else { self.connection.next_fragments(may_batch, config) };
-        let ping = if may_batch || fragments.is_empty() { self.ping.take() } else { None };
+        let fragments = self.connection.next_fragments(&self.context.config);
+        let ping = self.ping.take();
         if ping.is_none() && fragments.is_empty() && !self.owes_pong && !self.connection.owes_ack() {
             return None;
         }
-        self.has_pinged = ping.is_some();
         // Any frame answers a ping.
         self.owes_pong = false;
         self.connection.acknowledge();
         let header =
             Header { to: ping.unwrap_or(self.remote()), is_ping: ping.is_some(), ..self.header(offset) };
         Some(Outgoing { frame: Frame { header, fragments }, address: self.address() })
-    }
-
-    fn next_probe(&mut self) -> Option<Probe> {
-        if std::mem::take(&mut self.owes_confirmation) {
-            return Some(Probe::Confirmation);
-        }
-        // The greeting goes first, because it completes the peer's handshake.
-        let has_greeted = self.connection.sent > 0;
-        if !has_greeted || !self.connection.reads_batches || !self.prober.is_due() {
-            return None;
-        }
-        let frame_bytes = self.context.config.frame_bytes_max;
-        if self.prober.has_unconfirmed_probe() {
-            tracing::warn!(
-                node = %self.local.node,
-                peer = %self.node,
-                "the channel has not delivered a probe of {frame_bytes} bytes, so each message takes a send of its \
-                 own; lower `frame_bytes_max` to the channel's limit"
-            );
-        }
-        self.prober.record_probe();
-        Some(Probe::Request { frame_bytes })
     }
 
     /// The header of a frame of the current connection.
@@ -272,7 +234,8 @@ impl Peer {
             ack: self.connection.received,
             body_max: self.context.config.body_max as u32,
             is_ping: false,
-            probe: None,
+            is_probe: false,
+            confirms_probe: false,
         }
     }
 
@@ -310,10 +273,14 @@ impl Peer {
             self.retries = None;
         }
         self.owes_pong |= header.is_ping;
-        match header.probe {
-            Some(Probe::Request { .. }) => self.owes_confirmation = true,
-            Some(Probe::Confirmation) => self.prober.confirm(),
-            None => {}
+        self.owes_confirmation |= header.is_probe;
+        if header.offset == 0 && fragment.as_ref().is_some_and(|first| !first.is_greeting()) {
+            let error = "the peer runs a release before 0.1.5; upgrade all nodes to 0.1.5 first";
+            if self.last_error.replace(error.to_owned()).is_none_or(|last| last != error) {
+                tracing::error!(node = %self.local.node, peer = %self.node, "{error}");
+            }
+            self.lose(Reason::ProtocolViolation);
+            return None;
         }
         match self.connection.receive(header, fragment, self.access, &self.context.config) {
             Ok(arrival) => arrival,

@@ -1,6 +1,6 @@
 //! Channels with slow sends or small frames.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_transport::channel::{ChannelTransport, Config};
@@ -18,13 +18,6 @@ const SEND: Duration = Duration::from_millis(20);
 fn slow() -> Bus {
     let mut bus = Bus::default();
     bus.delay = SEND;
-    bus
-}
-
-/// A slow channel on which each node takes its peers for release 0.1.3.
-fn slow_without_batches() -> Bus {
-    let bus = slow();
-    bus.filter(|frame| Some(without_greeting(frame)));
     bus
 }
 
@@ -68,37 +61,32 @@ async fn concurrent_calls_share_the_frames_of_a_slow_sender() {
     let two = bus.start(TWO, |_| {});
     serve(&two);
     let one = Arc::new(connect(&bus, |_| {}).await);
-    // The first burst also waits for the confirmation of the probe.
-    for sends in [5, 4] {
-        let took = time_burst(&one).await;
-        assert!(took <= sends * SEND, "{took:?}");
-    }
+    let took = time_burst(&one).await;
+    assert!(took <= 4 * SEND, "{took:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_control_lane_starves_no_other() {
-    for bus in [slow(), slow_without_batches()] {
-        let two = bus.start(TWO, |_| {});
-        let echo = serve(&two);
-        let one = connect(&bus, |config| config.frame_bytes_max = 1000).await;
-        while one.try_send(TWO, message(100).on_lane(Lane::Control)).is_ok() {}
-        one.try_send(TWO, message(100).on_channel(1)).unwrap();
-        one.try_send(TWO, message(100).on_channel(2).on_lane(Lane::Bulk)).unwrap();
-        sleep(6 * SEND + SEND / 2).await;
-        let arrived = locked(&echo.0).clone();
-        assert!(arrived[1] == 0 && arrived.contains(&1) && arrived.contains(&2), "{arrived:?}");
-    }
+    let bus = slow();
+    let two = bus.start(TWO, |_| {});
+    let echo = serve(&two);
+    let one = connect(&bus, |config| config.frame_bytes_max = 1000).await;
+    while one.try_send(TWO, message(100).on_lane(Lane::Control)).is_ok() {}
+    one.try_send(TWO, message(100).on_channel(1)).unwrap();
+    one.try_send(TWO, message(100).on_channel(2).on_lane(Lane::Bulk)).unwrap();
+    sleep(6 * SEND + SEND / 2).await;
+    let arrived = locked(&echo.0).clone();
+    assert!(arrived[1] == 0 && arrived.contains(&1) && arrived.contains(&2), "{arrived:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn pings_that_are_due_at_each_send_leave_room_for_calls() {
-    for bus in [slow(), slow_without_batches()] {
-        let two = bus.start(TWO, |_| {});
-        serve(&two);
-        let one = connect(&bus, |config| config.loss_timeout = 5 * SEND).await;
-        for _ in 0..20 {
-            timeout(6 * SEND, one.call(TWO, message(1))).await.unwrap().unwrap();
-        }
+    let bus = slow();
+    let two = bus.start(TWO, |_| {});
+    serve(&two);
+    let one = connect(&bus, |config| config.loss_timeout = 5 * SEND).await;
+    for _ in 0..20 {
+        timeout(6 * SEND, one.call(TWO, message(1))).await.unwrap().unwrap();
     }
 }
 
@@ -121,99 +109,16 @@ async fn shared_frames_keep_within_the_limit_and_keep_their_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sender_whose_limit_fits_each_message_needs_no_setting() {
-    const LIMIT: usize = 400;
-    let mut refuses = slow();
-    refuses.frame_bytes_max = LIMIT;
-    let drops = slow();
-    drops.filter(|frame| (frame.len() <= LIMIT).then_some(frame));
-    let truncates = slow();
-    truncates.filter(|frame| Some(frame.slice(..LIMIT.min(frame.len()))));
-    for bus in [refuses, drops, truncates] {
-        let two = bus.start(TWO, |_| {});
-        let echo = serve(&two);
-        let one = connect(&bus, |_| {}).await;
-        let mut events = one.events();
-        events.next().await;
-        for number in 1..=2000 {
-            one.try_send(TWO, message(100).on_channel(number)).unwrap();
-        }
-        assert!(timeout(60 * SECOND, events.next()).await.is_err(), "the connection lasts");
-        assert!(locked(&echo.0).iter().copied().eq(0..=2000));
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_sender_that_keeps_up_gets_no_frame_longer_than_a_message() {
+async fn a_peer_that_sends_no_greeting_is_refused_with_the_upgrade_step() {
     let bus = Bus::default();
-    bus.filter(|frame| {
-        assert!(frame.len() <= 208, "a frame has {} bytes", frame.len());
-        Some(frame)
-    });
-    let two = bus.start(TWO, |_| {});
-    let echo = serve(&two);
-    let one = connect(&bus, |_| {}).await;
-    for number in 1..=1000 {
-        one.try_send(TWO, message(100).on_channel(number)).unwrap();
-    }
-    sleep(10 * SECOND).await;
-    assert!(locked(&echo.0).iter().copied().eq(0..=1000));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_lost_probe_is_repeated() {
-    let bus = slow();
-    bus.filter(|frame| (frame.len() < 1000).then_some(frame));
-    let two = bus.start(TWO, |_| {});
-    let echo = serve(&two);
-    let one = connect(&bus, |_| {}).await;
-    sleep(SECOND).await;
-    bus.filter(Some);
-    sleep(3 * SECOND).await;
-    for number in 1..=100 {
-        one.try_send(TWO, message(100).on_channel(number)).unwrap();
-    }
-    sleep(3 * SEND).await;
-    assert_eq!(locked(&echo.0).len(), 101);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_peer_that_restarts_with_a_lower_limit_is_probed_again() {
-    let bus = slow();
-    let two = bus.start(TWO, |_| {});
-    serve(&two);
-    let one = Arc::new(connect(&bus, |_| {}).await);
-    time_burst(&one).await;
-    for limit in [usize::MAX, 400] {
-        bus.filter(move |frame| (frame.len() <= limit).then_some(frame));
-        let restarted = bus.start(TWO, |_| {});
-        serve(&restarted);
-        sleep(SECOND).await;
-        let took = time_burst(&one).await;
-        assert_eq!(took <= 5 * SEND, limit == usize::MAX, "{took:?}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn probes_of_an_unlisted_peer_back_off_although_each_resets_the_channel() {
-    let bus = slow();
-    let resets = Arc::new(Mutex::new(0));
-    let counted = resets.clone();
-    let mut down_until = Instant::now();
-    bus.filter(move |frame| {
-        if frame.len() > 8000 {
-            *locked(&counted) += 1;
-            down_until = Instant::now() + 4 * SECOND;
-        }
-        (Instant::now() >= down_until).then_some(frame)
-    });
+    bus.filter(|frame| Some(without_greeting(frame)));
     let one = bus.start(ONE, |config| config.peers.extend([TWO]));
-    let two = bus.start(TWO, |_| {});
-    serve(&two);
-    sleep(600 * SECOND).await;
-    let resets = *locked(&resets);
-    assert!((1..=8).contains(&resets), "each node sends at most four probes, but there were {resets}");
-    one.call(TWO, message(1)).await.unwrap();
+    let two = bus.start(TWO, |config| config.peers.extend([ONE]));
+    let echo = serve(&two);
+    one.try_send(TWO, message(1)).unwrap();
+    sleep(SECOND).await;
+    assert!(locked(&echo.0).is_empty());
+    assert!(two.last_error(ONE).unwrap().contains("upgrade all nodes to 0.1.5 first"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -256,15 +161,16 @@ async fn the_smallest_slow_frames_carry_everything_at_the_reported_bandwidth() {
 
 #[tokio::test(start_paused = true)]
 async fn the_kit_finds_that_one_message_per_slow_send_carries_nothing() {
-    let start =
-        |count: usize| async move {
-            let bus = slow_without_batches();
-            Members::start(count, move |index| {
-                Arc::new(bus.start(NodeId::new(index as u64), |config| {
-                    config.peers.extend([0, 1, 2].map(NodeId::new))
-                }))
-            })
-        };
+    let start = |count: usize| async move {
+        let bus = slow();
+        Members::start(count, move |index| {
+            Arc::new(bus.start(NodeId::new(index as u64), |config| {
+                config.peers.extend([0, 1, 2].map(NodeId::new));
+                // So small that hardly any messages share a frame.
+                config.frame_bytes_max = 256;
+            }))
+        })
+    };
     let report = conformance::run_clause(23, start).await;
     for workload in Workload::ALL {
         let error = report.carries(*workload).unwrap_err().to_string();

@@ -171,19 +171,20 @@ pub(super) fn is_greeting(frame: &[u8]) -> bool {
     frame[..2] == [1, 2] && frame[OFFSET] == [0; 8]
 }
 
-/// Makes a bare frame one of release 0.1.3, which sends a pong where later ones greet. Each node then takes
-/// its peer for that release, and must send it only version 1.
+/// Rewrites a bare frame as if there were no greetings: one becomes a pong, and the counters leave it out.
 pub(super) fn without_greeting(frame: Bytes) -> Bytes {
-    assert_eq!(frame[0], 1, "release 0.1.3 reads only version 1");
     let mut bytes = frame.to_vec();
     if is_greeting(&frame) {
         bytes.truncate(78);
         bytes[1] = 1;
     }
-    let offset = u64::from_le_bytes(frame[OFFSET].try_into().expect("eight bytes"));
-    bytes[OFFSET].copy_from_slice(&offset.saturating_sub(GREETING_COST).to_le_bytes());
+    for counter in [OFFSET, ACK] {
+        let cost = u64::from_le_bytes(frame[counter.clone()].try_into().expect("eight bytes"));
+        bytes[counter].copy_from_slice(&cost.saturating_sub(GREETING_COST).to_le_bytes());
+    }
     bytes.into()
 }
 
 const OFFSET: std::ops::Range<usize> = 58..66;
+const ACK: std::ops::Range<usize> = 66..74;
 const GREETING_COST: u64 = 109;

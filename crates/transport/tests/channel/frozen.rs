@@ -1,5 +1,4 @@
-//! The bytes of each kind of frame, as release 0.1.3 sends them and as later ones add them. A change needs a
-//! new format version.
+//! The bytes of each kind of frame. A change needs a new format version.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,15 +36,13 @@ async fn each_kind_of_frame_is_frozen() {
     let broker = Broker::default();
     let (tap, mut frames) = mpsc::unbounded_channel();
     broker.filter(move |from, _, frame| {
-        // Node 1 has a request to send, so in that release it needs no pong to complete the handshake.
-        if from == ONE && is_greeting(&frame) {
-            return vec![];
+        // The next test has the greetings. That of node 2 stands for a pong here.
+        if from != ONE || !is_greeting(&frame) {
+            tap.send(without_greeting(frame.clone())).unwrap();
         }
-        let frame = without_greeting(frame);
-        tap.send(frame.clone()).unwrap();
         vec![frame]
     });
-    let one = broker.start(ONE, |config| config.frame_bytes_max = 256);
+    let one = broker.start(ONE, |config| config.frame_bytes_max = 260);
     let two = broker.start(TWO, |_| {});
     let echo = serve(&two);
     let unhelpful = ProtocolId::new(0x8001);
@@ -101,25 +98,32 @@ async fn envelopes_greetings_and_batches_are_frozen() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_probe_and_its_confirmation_are_frozen() {
-    let mut bus = Bus::default();
-    bus.delay = SECOND / 50;
-    let (tap, mut frames) = mpsc::unbounded_channel();
-    bus.filter(move |frame| {
-        tap.send(frame.clone()).unwrap();
-        Some(frame)
-    });
-    let one = bus.start(ONE, |config| config.frame_bytes_max = 300);
-    let _two = bus.start(TWO, |config| config.frame_bytes_max = 300);
-    one.dial("channel:2").await.unwrap();
-    sleep(SECOND).await;
+async fn a_whole_probe_is_confirmed() {
+    for (arrived_bytes, confirmations) in [(300, 1), (299, 0)] {
+        let bus = Bus::default();
+        let one = bus.start(ONE, |_| {});
+        let _two = bus.start(TWO, |_| {});
+        one.dial("channel:2").await.unwrap();
+        sleep(SECOND / 10).await;
+        let (tap, mut frames) = mpsc::unbounded_channel();
+        let mut has_probed = false;
+        bus.filter(move |frame| {
+            tap.send(frame.clone()).unwrap();
+            if std::mem::replace(&mut has_probed, true) {
+                return Some(frame);
+            }
+            // The next heartbeat becomes a probe of 300 bytes.
+            let mut probe = [&[2, 3], &frame[2..78], &[0x2c, 1, 0, 0]].concat();
+            probe.resize(arrived_bytes, 0xee);
+            Some(probe.into())
+        });
+        sleep(SECOND).await;
 
-    let frames: Vec<_> = std::iter::from_fn(|| frames.try_recv().ok()).collect();
-    let probe = frames.iter().find(|frame| frame[..2] == [2, 3]).unwrap();
-    assert_eq!(probe.len(), 300);
-    assert_eq!(hex(&probe[78..82]), "2c010000");
-    let confirmation = frames.iter().find(|frame| frame[..2] == [2, 4]).unwrap();
-    assert_eq!(confirmation.len(), 78);
+        let sent = std::iter::from_fn(|| frames.try_recv().ok());
+        let lengths: Vec<usize> =
+            sent.filter(|frame| frame[..2] == [2, 4]).map(|frame| frame.len()).collect();
+        assert_eq!(lengths, vec![78; confirmations]);
+    }
 }
 
 fn hex(frame: &[u8]) -> String {

@@ -1,4 +1,4 @@
-//! The ALPN entries of a node with a secret, as release 0.1.3 sends them.
+//! The ALPN entries of a node with a secret.
 
 use std::sync::Arc;
 

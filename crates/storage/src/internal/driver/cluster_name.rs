@@ -1,7 +1,7 @@
 //! Binds storage to a named cluster.
 //!
 //! The entry is the little-endian cluster ID and a byte that is 1 if the storage was first used without a
-//! name, with a checksum. Later versions may append fields. Earlier releases ignore it.
+//! name, with a checksum. Later versions may append fields.
 
 use bytes::Bytes;
 use quorate_core::ClusterId;

@@ -1,7 +1,7 @@
 //! Whether the peers could do without this node, and how many more nodes can fail.
 //!
 //! A check asks all peers anew. A peer counts once it has synced a write, so a stalled disk shows in an idle
-//! cluster too. The questions are calls on the style's protocol ID, which release 0.1.2 declines unread.
+//! cluster too. The questions are calls on the style's protocol ID.
 //!
 //! A node that wants a reservation counts for no peer from before it asks. Of two, at least one therefore
 //! sees the other. The higher ID then gives up, so that they do not refuse each other for ever.

@@ -7,7 +7,7 @@
 //! | `identity` | `()` | the store ID: 16 little-endian bytes in version 1, and a `u128` in version 2 |
 //! | `journal`, in version 2 | a sequence number | a [row](super::journal::row) of changes to `records` |
 //!
-//! A file has version 2 while it has a journal. Releases up to 0.1.3 would miss the records in the journal,
+//! A file has version 2 while it has a journal. A reader of version 1 would miss the records in the journal,
 //! and the other type of `identity` makes them refuse the file.
 
 use std::io;

@@ -52,9 +52,7 @@ pub(super) fn decode_answer(result: Result<Bytes, CallError>) -> Result<(), Stri
         Ok([VERSION, 1, ..]) => return Ok(()),
         Ok([VERSION, 0, reason @ ..]) => String::from_utf8_lossy(reason).into(),
         Ok(_) => "gave an answer that cannot be decoded".into(),
-        Err(CallError::Remote(status)) if status.code() == StatusCode::Unsupported => {
-            "has stopped, or runs release 0.1.2 or older".into()
-        }
+        Err(CallError::Remote(status)) if status.code() == StatusCode::Unsupported => "has stopped".into(),
         Err(_) => "does not answer".into(),
     })
 }

@@ -1,4 +1,4 @@
-//! The bytes of the stop checks that release 0.1.3 sends. Later releases may only append fields.
+//! The bytes of the stop checks. Later releases may only append fields.
 
 use bytes::Bytes;
 
