@@ -28,7 +28,7 @@ use quorate_raft::storage::{
 };
 use quorate_raft::wire::Payload;
 use quorate_raft::{Config, wire};
-use quorate_sim::explore::{Explored, Explorer, Scene};
+use quorate_sim::explore::{Explored, Explorer, GlobalState};
 use quorate_sim::node::Start;
 use quorate_sim::{Action, Event, Node, Violation};
 
@@ -273,7 +273,7 @@ impl History {
 }
 
 /// Leader Completeness: an entry committed in a term is in the logs of the leaders of all later terms.
-fn leaders_are_complete(scene: &Scene<'_, Replica, History>) -> Result<(), String> {
+fn leaders_are_complete(scene: &GlobalState<'_, Replica, History>) -> Result<(), String> {
     let History { committed, .. } = scene.history();
     for (id, replica) in scene.nodes().filter(|(_, replica)| replica.prominent()) {
         let term = replica.raft.status().term;
@@ -286,7 +286,7 @@ fn leaders_are_complete(scene: &Scene<'_, Replica, History>) -> Result<(), Strin
 }
 
 /// Log Matching: if two logs have an entry with the same index and term, they are identical up to it.
-fn logs_match(scene: &Scene<'_, Replica, History>) -> Result<(), String> {
+fn logs_match(scene: &GlobalState<'_, Replica, History>) -> Result<(), String> {
     for (a, left) in scene.nodes() {
         for (b, right) in scene.nodes().filter(|(b, _)| *b > a) {
             let (left, right) = (&left.log_in_memory, &right.log_in_memory);

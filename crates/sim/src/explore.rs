@@ -99,8 +99,8 @@ type LastsFn<N> = dyn Fn(&N, &<N as Node>::Message) -> bool;
 type WatchFn = dyn FnMut(&Level);
 type StartFn<N> = dyn Fn(Start<N>) -> Result<N, Violation>;
 type RememberFn<N, H> = dyn Fn(&mut H, NodeId, &N) -> Result<(), Violation>;
-type PropertyFn<N, H> = dyn Fn(&Scene<'_, N, H>) -> Result<(), String>;
-type GoalFn<N, H> = dyn Fn(&Scene<'_, N, H>) -> bool;
+type PropertyFn<N, H> = dyn Fn(&GlobalState<'_, N, H>) -> Result<(), String>;
+type GoalFn<N, H> = dyn Fn(&GlobalState<'_, N, H>) -> bool;
 
 /// An external input, injected at most once per path.
 struct Offer<N: Node> {
@@ -110,13 +110,12 @@ struct Offer<N: Node> {
 }
 
 /// A global state, as passed to an [`Explorer`]'s properties and goals.
-#[doc(alias = "global state")]
-pub struct Scene<'a, N, H> {
+pub struct GlobalState<'a, N, H> {
     nodes: Vec<(NodeId, &'a N)>,
     history: &'a H,
 }
 
-impl<'a, N, H> Scene<'a, N, H> {
+impl<'a, N, H> GlobalState<'a, N, H> {
     /// Returns the nodes in the order given to [`Explorer::new`].
     pub fn nodes(&self) -> impl Iterator<Item = (NodeId, &'a N)> + '_ {
         self.nodes.iter().copied()
@@ -196,7 +195,7 @@ impl<N: Node<Task: Clone> + Clone, H: Clone + Eq + Hash> Explorer<N, H> {
     pub fn property(
         mut self,
         name: &'static str,
-        holds: impl Fn(&Scene<'_, N, H>) -> Result<(), String> + 'static,
+        holds: impl Fn(&GlobalState<'_, N, H>) -> Result<(), String> + 'static,
     ) -> Self {
         self.properties.push((name, Box::new(holds)));
         self
@@ -204,7 +203,11 @@ impl<N: Node<Task: Clone> + Clone, H: Clone + Eq + Hash> Explorer<N, H> {
 
     /// Adds a reachability goal. Assert on [`Explored::reached`] to show that the search was not vacuous.
     #[must_use]
-    pub fn goal(mut self, name: &'static str, reached: impl Fn(&Scene<'_, N, H>) -> bool + 'static) -> Self {
+    pub fn goal(
+        mut self,
+        name: &'static str,
+        reached: impl Fn(&GlobalState<'_, N, H>) -> bool + 'static,
+    ) -> Self {
         self.goals.push((name, Box::new(reached)));
         self
     }

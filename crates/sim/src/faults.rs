@@ -10,7 +10,7 @@ use quorate_core::{Rng, Time};
 
 use crate::network::Link;
 use crate::partition::PartitionKind;
-use crate::reduction::StrikeKind;
+use crate::reduction::FaultKind;
 
 pub use crate::promise::{ClockPromise, DiskPromise};
 
@@ -22,13 +22,13 @@ pub use crate::promise::{ClockPromise, DiskPromise};
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorate_sim::faults::{Rhythm, Victim};
+/// use quorate_sim::faults::{Recurrence, Victim};
 /// use quorate_sim::Faults;
 ///
 /// // Crash the leader about once a second, and lose 1% of messages.
 /// let ms = Duration::from_millis;
 /// let mut faults = Faults::none();
-/// faults.crashes = Some(Rhythm { every: ms(1_000), lasting: ms(50)..ms(500) });
+/// faults.crashes = Some(Recurrence { every: ms(1_000), lasting: ms(50)..ms(500) });
 /// faults.victims = vec![Victim::Prominent];
 /// faults.link.loss = 10_000;
 /// ```
@@ -38,26 +38,26 @@ pub struct Faults {
     /// Latency and per-message faults on all links.
     pub link: Link,
     /// The schedule of network partitions. Requires at least one of `partition_kinds`.
-    pub partitions: Option<Rhythm>,
+    pub partitions: Option<Recurrence>,
     /// The partition shapes to choose from. They also select which links are slowed or clogged.
     pub partition_kinds: Vec<PartitionKind>,
     /// The schedule of link slowdowns.
-    pub slowness: Option<Rhythm>,
+    pub slowness: Option<Recurrence>,
     /// The maximum latency multiplier of a slow link.
     pub slow_factor_max: u32,
     /// The schedule of clogs. A clogged link buffers messages and then delivers them in a burst.
-    pub clogs: Option<Rhythm>,
+    pub clogs: Option<Recurrence>,
     /// The schedule of crashes and their downtime. Requires at least one of `victims`.
-    pub crashes: Option<Rhythm>,
+    pub crashes: Option<Recurrence>,
     /// The crash targets to choose from.
     pub victims: Vec<Victim>,
     /// Crashes of newly elected leaders, which expose bugs at the start of a term.
-    pub coups: Option<Coup>,
+    pub leader_crashes: Option<LeaderCrash>,
     /// The maximum number of nodes down at once, or `None` for no limit. Scheduled crashes beyond it are
     /// skipped. Nodes that crash themselves should consult [`Allowance`](crate::world::Allowance).
     pub down_max: Option<usize>,
     /// The schedule of process pauses. A paused node's clock keeps running.
-    pub pauses: Option<Rhythm>,
+    pub pauses: Option<Recurrence>,
     /// Clock faults.
     pub clocks: Clocks,
     /// Disk faults.
@@ -74,7 +74,7 @@ pub struct Clocks {
     /// The maximum drift in either direction, in parts per million.
     pub drift_ppm_max: u32,
     /// The schedule of jumps. Monotonic clocks jump forward; wall clocks jump either way.
-    pub jumps: Option<Rhythm>,
+    pub jumps: Option<Recurrence>,
     /// The maximum size of one jump.
     pub jump_max: Duration,
 }
@@ -88,7 +88,7 @@ pub struct Clocks {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Disks {
     /// The schedule of disk stalls.
-    pub stalls: Option<Rhythm>,
+    pub stalls: Option<Recurrence>,
     /// The maximum delay of an I/O completion. Delays can reorder completions.
     pub completion_delay_max: Duration,
     /// The probability that an operation finds the disk full, in parts per million.
@@ -108,7 +108,7 @@ pub struct Disks {
 /// The schedule of a recurring fault.
 #[doc(alias = "schedule")]
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Rhythm {
+pub struct Recurrence {
     /// The mean interval between faults. Each interval is 0.5 to 1.5 times this.
     pub every: Duration,
     /// The range of each fault's duration.
@@ -119,9 +119,8 @@ pub struct Rhythm {
 ///
 /// The fault triggers when [`Node::prominent`](crate::Node::prominent) becomes true. It has no effect unless
 /// the node overrides that method.
-#[doc(alias = "leader crash")]
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Coup {
+pub struct LeaderCrash {
     /// The probability of a crash, in parts per million.
     pub chance: u32,
     /// The delay between the election and the crash.
@@ -144,15 +143,15 @@ pub enum Victim {
 
 impl Faults {
     /// The schedule of a recurring fault, if it is enabled.
-    pub(crate) fn rhythm(&self, kind: StrikeKind) -> Option<Rhythm> {
+    pub(crate) fn recurrence(&self, kind: FaultKind) -> Option<Recurrence> {
         match kind {
-            StrikeKind::Cut if !self.partition_kinds.is_empty() => self.partitions.clone(),
-            StrikeKind::Crash if !self.victims.is_empty() => self.crashes.clone(),
-            StrikeKind::Slow => self.slowness.clone(),
-            StrikeKind::Clog => self.clogs.clone(),
-            StrikeKind::Pause => self.pauses.clone(),
-            StrikeKind::Stall => self.disks.stalls.clone(),
-            StrikeKind::Jump => self.clocks.jumps.clone(),
+            FaultKind::Cut if !self.partition_kinds.is_empty() => self.partitions.clone(),
+            FaultKind::Crash if !self.victims.is_empty() => self.crashes.clone(),
+            FaultKind::Slow => self.slowness.clone(),
+            FaultKind::Clog => self.clogs.clone(),
+            FaultKind::Pause => self.pauses.clone(),
+            FaultKind::Stall => self.disks.stalls.clone(),
+            FaultKind::Jump => self.clocks.jumps.clone(),
             _ => None,
         }
     }
@@ -168,7 +167,7 @@ impl Faults {
             clogs: None,
             crashes: None,
             victims: Vec::new(),
-            coups: None,
+            leader_crashes: None,
             down_max: None,
             pauses: None,
             clocks: Clocks::default(),
@@ -203,7 +202,7 @@ impl Disks {
     }
 }
 
-impl Rhythm {
+impl Recurrence {
     pub(crate) fn next(&self, now: Time, rng: &mut Rng) -> Time {
         now + rng.duration(self.every / 2..self.every.saturating_mul(3) / 2)
     }

@@ -45,7 +45,7 @@ pub use explore::Explorer;
 // Some rustdoc versions index the aliases of a re-export only, not those of its item.
 #[doc(alias("fault model", "failure model"))]
 pub use promise::Promise;
-#[doc(inline)]
+#[doc(no_inline)]
 pub use quorate_check as check;
 pub use quorate_core::{NodeId, Rng, Time};
 pub use swarm::Swarm;

@@ -86,7 +86,7 @@ pub trait Node {
     }
 
     /// Returns whether the node is a priority fault target, such as a leader. Used by
-    /// [`Victim::Prominent`](crate::faults::Victim::Prominent) and [`Coup`](crate::faults::Coup). Default: `false`.
+    /// [`Victim::Prominent`](crate::faults::Victim::Prominent) and [`LeaderCrash`](crate::faults::LeaderCrash). Default: `false`.
     #[doc(alias = "is_leader")]
     fn prominent(&self) -> bool {
         false

@@ -23,7 +23,7 @@ pub struct Reduction {
     /// Pinned options, by name. Each value is a [`Draw::choice`](crate::seeds::Draw::choice).
     pub options: BTreeMap<String, u64>,
     /// The faults to skip.
-    pub without_faults: BTreeSet<Strike>,
+    pub without_faults: BTreeSet<FaultId>,
     /// The calls to [`World::task`](crate::World::task) to skip, numbered from 0.
     pub without_tasks: BTreeSet<u64>,
 }
@@ -31,14 +31,14 @@ pub struct Reduction {
 /// Identifies one injected fault in a run.
 #[doc(alias = "injected fault")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Strike {
+pub struct FaultId {
     /// The kind of fault.
-    pub kind: StrikeKind,
+    pub kind: FaultKind,
     /// Its index among the faults of that kind, from 0.
     pub number: u64,
 }
 
-impl Strike {
+impl FaultId {
     /// Gives each fault its own RNG, so that removing one does not change the others.
     pub(crate) fn rng(self, seed: u64) -> Rng {
         let kind = (self.kind as u64 + 1).wrapping_mul(0xd6e8_feb8_6659_fd93);
@@ -53,7 +53,7 @@ impl Strike {
 
 /// A kind of injected fault that shrinking can remove individually.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum StrikeKind {
+pub enum FaultKind {
     /// A network partition.
     Cut,
     /// A link slowdown.
@@ -63,7 +63,7 @@ pub enum StrikeKind {
     /// A scheduled crash.
     Crash,
     /// A crash of a newly elected leader.
-    Coup,
+    LeaderCrash,
     /// A process pause.
     Pause,
     /// A disk stall.
@@ -72,10 +72,18 @@ pub enum StrikeKind {
     Jump,
 }
 
-impl StrikeKind {
+impl FaultKind {
     /// All kinds.
-    pub const ALL: [Self; 8] =
-        [Self::Cut, Self::Slow, Self::Clog, Self::Crash, Self::Coup, Self::Pause, Self::Stall, Self::Jump];
+    pub const ALL: [Self; 8] = [
+        Self::Cut,
+        Self::Slow,
+        Self::Clog,
+        Self::Crash,
+        Self::LeaderCrash,
+        Self::Pause,
+        Self::Stall,
+        Self::Jump,
+    ];
 
     /// Returns the name used in a [`Reduction`]'s text form.
     pub const fn name(self) -> &'static str {
@@ -84,7 +92,7 @@ impl StrikeKind {
             Self::Slow => "slow",
             Self::Clog => "clog",
             Self::Crash => "crash",
-            Self::Coup => "coup",
+            Self::LeaderCrash => "coup",
             Self::Pause => "pause",
             Self::Stall => "stall",
             Self::Jump => "jump",
@@ -114,7 +122,7 @@ impl fmt::Display for Reduction {
         }
         words.extend(self.options.iter().map(|(name, choice)| format!("{name}={choice}")));
         let mut faults = Vec::new();
-        for kind in StrikeKind::ALL {
+        for kind in FaultKind::ALL {
             let numbers = self.without_faults.iter().filter(|s| s.kind == kind).map(|s| s.number);
             faults.extend(spans(numbers).into_iter().map(|span| format!("{}.{span}", kind.name())));
         }
@@ -150,8 +158,8 @@ impl Reduction {
             WITHOUT_FAULTS => {
                 for part in value.split(',') {
                     let (kind, span) = part.split_once('.')?;
-                    let kind = StrikeKind::ALL.into_iter().find(|known| known.name() == kind)?;
-                    self.without_faults.extend(read_span(span)?.map(|number| Strike { kind, number }));
+                    let kind = FaultKind::ALL.into_iter().find(|known| known.name() == kind)?;
+                    self.without_faults.extend(read_span(span)?.map(|number| FaultId { kind, number }));
                 }
             }
             WITHOUT_TASKS => {

@@ -12,14 +12,14 @@ use quorate_core::{NodeId, Rng, Time};
 use crate::clock::{nanos, random_offset};
 use crate::faults::{Faults, Victim};
 use crate::partition::{Partition, PartitionKind};
-use crate::reduction::{Reduction, Strike, StrikeKind};
+use crate::reduction::{FaultId, FaultKind, Reduction};
 use crate::trace::Trace;
 
 pub(crate) struct Scheduler {
     /// The active settings, or `None` while fault injection is off.
     pub(crate) faults: Option<Faults>,
     /// The number of faults of each kind so far, including skipped ones.
-    counts: BTreeMap<StrikeKind, u64>,
+    counts: BTreeMap<FaultKind, u64>,
     seed: u64,
     reduction: Arc<Reduction>,
     trace: Trace,
@@ -28,10 +28,10 @@ pub(crate) struct Scheduler {
 /// An event in the simulator's queue.
 pub(crate) enum Scheduled {
     /// A recurring fault, which schedules its successor.
-    Recurring(StrikeKind),
+    Recurring(FaultKind),
     /// The end of the link fault with this ID.
     Heal(u64),
-    LeaderCrash(Strike, NodeId),
+    LeaderCrash(FaultId, NodeId),
     /// The restart of a crashed node. The number is the incarnation that crashed.
     Restart(NodeId, u64),
 }
@@ -66,8 +66,8 @@ pub(crate) enum LinkFault {
 
 impl Scheduler {
     /// The faults that recur, in the order in which they are first scheduled.
-    pub(crate) const RECURRING: [StrikeKind; 7] = {
-        use StrikeKind::{Clog, Crash, Cut, Jump, Pause, Slow, Stall};
+    pub(crate) const RECURRING: [FaultKind; 7] = {
+        use FaultKind::{Clog, Crash, Cut, Jump, Pause, Slow, Stall};
         [Cut, Slow, Clog, Crash, Pause, Stall, Jump]
     };
 
@@ -76,78 +76,78 @@ impl Scheduler {
     }
 
     /// The time of the next fault of this kind, if it is enabled.
-    pub(crate) fn next(&self, kind: StrikeKind, now: Time) -> Option<Time> {
-        let rhythm = self.faults.as_ref()?.rhythm(kind)?;
+    pub(crate) fn next(&self, kind: FaultKind, now: Time) -> Option<Time> {
+        let recurrence = self.faults.as_ref()?.recurrence(kind)?;
         let number = self.counts.get(&kind).copied().unwrap_or(0);
-        Some(rhythm.next(now, &mut Strike { kind, number }.timing_rng(self.seed)))
+        Some(recurrence.next(now, &mut FaultId { kind, number }.timing_rng(self.seed)))
     }
 
     /// Draws the fault that is due. `running` says of each running node whether it is prominent.
     pub(crate) fn draw(
         &mut self,
-        kind: StrikeKind,
+        kind: FaultKind,
         now: Time,
         nodes: &[NodeId],
         running: &[(NodeId, bool)],
     ) -> Option<Injection> {
-        let rhythm = self.faults.as_ref()?.rhythm(kind)?;
+        let recurrence = self.faults.as_ref()?.recurrence(kind)?;
         let rng = &mut self.count(kind)?.rng(self.seed);
         let faults = self.faults.as_ref()?;
-        let lasting = rng.duration(rhythm.lasting);
+        let lasting = rng.duration(recurrence.lasting);
         let effect = match kind {
-            StrikeKind::Cut => Effect::Links(LinkFault::Cut(links(faults, nodes, rng))),
-            StrikeKind::Clog => Effect::Links(LinkFault::Clog(links(faults, nodes, rng), now + lasting)),
-            StrikeKind::Slow => {
+            FaultKind::Cut => Effect::Links(LinkFault::Cut(links(faults, nodes, rng))),
+            FaultKind::Clog => Effect::Links(LinkFault::Clog(links(faults, nodes, rng), now + lasting)),
+            FaultKind::Slow => {
                 let links = links(faults, nodes, rng);
                 let factor = rng.range(2..u64::from(faults.slow_factor_max.max(2)) + 1) as u32;
                 Effect::Links(LinkFault::Slow(links, factor))
             }
-            StrikeKind::Crash => {
+            FaultKind::Crash => {
                 let victim = faults.victims[rng.index(faults.victims.len())];
                 let nodes = victims(victim, running, rng).into_iter();
                 Effect::Crash(nodes.map(|node| (node, rng.duration(Duration::ZERO..lasting / 4))).collect())
             }
-            StrikeKind::Pause => Effect::Pause(victims(Victim::One, running, rng).pop()?),
-            StrikeKind::Stall => {
+            FaultKind::Pause => Effect::Pause(victims(Victim::One, running, rng).pop()?),
+            FaultKind::Stall => {
                 let victim = if rng.chance(400_000) { Victim::Prominent } else { Victim::One };
                 Effect::Stall(victims(victim, running, rng).pop()?)
             }
-            StrikeKind::Jump => {
+            FaultKind::Jump => {
                 let ahead = rng.duration(Duration::ZERO..faults.clocks.jump_max);
                 let wall = random_offset(rng, nanos(faults.clocks.jump_max));
                 Effect::Jump { node: victims(Victim::One, running, rng).pop()?, ahead, wall }
             }
-            StrikeKind::Coup => return None,
+            FaultKind::LeaderCrash => return None,
         };
         Some(Injection { effect, lasting })
     }
 
     /// Decides whether and when to crash a newly elected leader.
     pub(crate) fn on_elected(&mut self, node: NodeId, now: Time) -> Option<(Time, Scheduled)> {
-        let settings = self.faults.as_ref()?.coups.clone()?;
-        let strike = self.count(StrikeKind::Coup)?;
-        let mut rng = strike.rng(self.seed);
+        let settings = self.faults.as_ref()?.leader_crashes.clone()?;
+        let fault = self.count(FaultKind::LeaderCrash)?;
+        let mut rng = fault.rng(self.seed);
         rng.chance(settings.chance)
-            .then(|| (now + rng.duration(settings.after), Scheduled::LeaderCrash(strike, node)))
+            .then(|| (now + rng.duration(settings.after), Scheduled::LeaderCrash(fault, node)))
     }
 
     /// The downtime of a crashed leader, if such crashes are still enabled. The two simulators draw it from
     /// different streams of the fault.
     pub(crate) fn leader_downtime(&self, stream: impl FnOnce(u64) -> Rng) -> Option<Duration> {
-        let lasting = self.faults.as_ref()?.coups.as_ref()?.lasting.clone();
+        let lasting = self.faults.as_ref()?.leader_crashes.as_ref()?.lasting.clone();
         Some(stream(self.seed).duration(lasting))
     }
 
     /// Numbers and traces a fault. Returns `None` if the reduction skips it.
-    fn count(&mut self, kind: StrikeKind) -> Option<Strike> {
+    fn count(&mut self, kind: FaultKind) -> Option<FaultId> {
         let count = self.counts.entry(kind).or_default();
-        let strike = Strike { kind, number: *count };
+        let fault = FaultId { kind, number: *count };
         *count += 1;
-        if self.reduction.without_faults.contains(&strike) {
+        if self.reduction.without_faults.contains(&fault) {
             return None;
         }
-        self.trace.struck(strike);
-        Some(strike)
+        self.trace.record_fault(fault);
+        Some(fault)
     }
 }
 

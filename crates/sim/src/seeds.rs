@@ -25,8 +25,8 @@ use crate::trace::{self, Trace};
 use crate::violation::Violation;
 
 #[doc(alias("injected fault"))]
-pub use crate::reduction::Strike;
-pub use crate::reduction::{Reduction, ReductionError, StrikeKind};
+pub use crate::reduction::FaultId;
+pub use crate::reduction::{FaultKind, Reduction, ReductionError};
 pub use crate::swarm::Draw;
 
 /// The test runner: runs a scenario for many seeds, then shrinks and reports the lowest failing one.
@@ -374,7 +374,7 @@ impl Seeds {
             Shrunk {
                 options: run.swarm.to_string(),
                 events: run.trace.events(),
-                faults: run.trace.strikes().len(),
+                faults: run.trace.faults().len(),
                 tasks: shrink::tasks(&run, &reduction),
                 detail: result.err().map(|violation| violation.detail).unwrap_or_default(),
                 lines: run.trace.lines(),
@@ -391,7 +391,7 @@ impl Seeds {
             violation: told.unwrap_or(found.violation),
             options: run.swarm.to_string(),
             events: run.trace.events(),
-            faults: run.trace.strikes().len(),
+            faults: run.trace.faults().len(),
             tasks: run.trace.tasks(),
             lines: run.trace.lines(),
             replay: self.replay_of(found.seed),

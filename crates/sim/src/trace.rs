@@ -14,7 +14,7 @@ use quorate_core::{Fingerprint, NodeId, Time};
 pub(crate) use self::blame::{Blame, Excerpt, position};
 pub use self::record::{Loss, Record, What};
 
-use crate::reduction::Strike;
+use crate::reduction::FaultId;
 use crate::violation::Violation;
 
 /// A run's event trace: a running hash and, optionally, records of the latest events.
@@ -43,7 +43,7 @@ struct Inner {
     blame: Option<Blame>,
     lines_max: usize,
     // The injected faults and the number of submitted tasks, which shrinking can remove.
-    strikes: Vec<Strike>,
+    faults: Vec<FaultId>,
     tasks: u64,
     undecided: u64,
     /// The inconclusive checks of histories in which nothing succeeded.
@@ -71,7 +71,7 @@ impl Trace {
             recorded_max: u64::MAX,
             blame: None,
             lines_max,
-            strikes: Vec::new(),
+            faults: Vec::new(),
             tasks: 0,
             undecided: 0,
             vacuous: 0,
@@ -282,12 +282,12 @@ impl Trace {
         self.0.borrow_mut().now = now;
     }
 
-    pub(crate) fn struck(&self, strike: Strike) {
-        self.0.borrow_mut().strikes.push(strike);
+    pub(crate) fn record_fault(&self, fault: FaultId) {
+        self.0.borrow_mut().faults.push(fault);
     }
 
-    pub(crate) fn strikes(&self) -> Vec<Strike> {
-        self.0.borrow().strikes.clone()
+    pub(crate) fn faults(&self) -> Vec<FaultId> {
+        self.0.borrow().faults.clone()
     }
 
     /// The sequence number of the next submitted task.

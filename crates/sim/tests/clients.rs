@@ -6,7 +6,7 @@ use quorate_core::{Rng, Time};
 use quorate_sim::check::history::Reply;
 use quorate_sim::check::{Budget, Call, Register, Value};
 use quorate_sim::clients::{Answers, Asked, Clients, RequestId};
-use quorate_sim::faults::{Rhythm, Victim};
+use quorate_sim::faults::{Recurrence, Victim};
 use quorate_sim::{Action, Event, Faults, Node, Run, Seeds, Violation, World};
 
 /// How the test server behaves.
@@ -67,7 +67,7 @@ fn scenario(run: &mut Run, manners: Behaviour) -> Result<Clients, Violation> {
     });
     world.add(1)?;
     let (every, lasting) = (Duration::from_millis(300), Duration::from_millis(1)..Duration::from_millis(50));
-    let crashes = Some(Rhythm { every, lasting });
+    let crashes = Some(Recurrence { every, lasting });
     world.unleash(Faults { crashes, victims: vec![Victim::One], ..Faults::none() });
     clients.run(&mut world, Time::from_millis(3_000), ask)?;
     world.heal()?;

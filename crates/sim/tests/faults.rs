@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
-use quorate_sim::faults::{ClockPromise, Clocks, DiskPromise, Rhythm, Victim};
+use quorate_sim::faults::{ClockPromise, Clocks, DiskPromise, Recurrence, Victim};
 use quorate_sim::links::{Link, Partition, PartitionKind};
 use quorate_sim::{Faults, Promise, Swarm, World};
 
@@ -187,8 +187,8 @@ fn a_healed_node_resumes_immediately() {
 #[test]
 fn changing_the_faults_keeps_pending_restarts_and_heals() {
     let (mut world, heard) = world(3);
-    let crashes = Some(Rhythm { every: ms(10), lasting: ms(50)..ms(60) });
-    let partitions = Some(Rhythm { every: ms(10), lasting: ms(50)..ms(60) });
+    let crashes = Some(Recurrence { every: ms(10), lasting: ms(50)..ms(60) });
+    let partitions = Some(Recurrence { every: ms(10), lasting: ms(50)..ms(60) });
     let partition_kinds = vec![PartitionKind::Halves];
     world.unleash(Faults {
         crashes,
@@ -232,7 +232,7 @@ fn a_restart_applies_only_to_the_incarnation_that_crashed() {
 #[test]
 fn recurring_pauses_stop_and_resume_a_node() {
     let (mut world, heard) = world(1);
-    let pauses = Some(Rhythm { every: ms(20), lasting: ms(15)..ms(16) });
+    let pauses = Some(Recurrence { every: ms(20), lasting: ms(15)..ms(16) });
     world.unleash(Faults { pauses, ..Faults::none() });
     for turn in 0..200u64 {
         order(&mut world, 1, Order::Note("x"));
@@ -246,7 +246,7 @@ fn recurring_pauses_stop_and_resume_a_node() {
 fn wall_clocks_stay_within_skew_and_jumps_however_clocks_drift() {
     let skew_max = ms(100);
     for jump_max in [Duration::ZERO, ms(30)] {
-        let jumps = (!jump_max.is_zero()).then(|| Rhythm { every: ms(100), lasting: ms(0)..ms(0) });
+        let jumps = (!jump_max.is_zero()).then(|| Recurrence { every: ms(100), lasting: ms(0)..ms(0) });
         let clocks = Clocks { skew_max, drift_ppm_max: 100_000, jumps, jump_max };
         let (mut world, _) = world(5);
         // Restarting fault injection must not accumulate clock errors.
@@ -284,7 +284,7 @@ fn a_node_added_later_gets_clock_faults_too() {
 #[test]
 fn recurring_jumps_advance_the_clocks() {
     let (mut world, _) = world(1);
-    let jumps = Some(Rhythm { every: ms(50), lasting: ms(0)..ms(0) });
+    let jumps = Some(Recurrence { every: ms(50), lasting: ms(0)..ms(0) });
     world.unleash(Faults {
         clocks: Clocks { jumps, jump_max: ms(1_000), ..Clocks::default() },
         ..Faults::none()
@@ -376,7 +376,7 @@ fn present(faults: &Faults) -> BTreeSet<&'static str> {
         ("corruption", link.corruption > 0),
         ("partitions", faults.partitions.is_some()),
         ("crashes", faults.crashes.is_some()),
-        ("coups", faults.coups.is_some()),
+        ("leader_crashes", faults.leader_crashes.is_some()),
         ("pauses", faults.pauses.is_some()),
         ("skew", !clocks.skew_max.is_zero()),
         ("drift", clocks.drift_ppm_max > 0),
@@ -412,7 +412,7 @@ fn each_fault_model_flag_enables_only_its_faults() {
         ),
         (Promise { corruption: true, ..nothing() }, &["corruption"]),
         (Promise { partitions: vec![PartitionKind::Deaf], ..nothing() }, &["partitions"]),
-        (Promise { crashes: true, ..nothing() }, &["coups", "crashes"]),
+        (Promise { crashes: true, ..nothing() }, &["crashes", "leader_crashes"]),
         (Promise { pauses: true, ..nothing() }, &["pauses"]),
         (clocks(ClockPromise { skew_max: ms(1), ..still() }), &["skew"]),
         (clocks(ClockPromise { drift_ppm_max: 500, ..still() }), &["drift"]),
@@ -471,7 +471,7 @@ fn manual_and_scheduled_link_faults_have_distinct_ids() {
 #[test]
 fn a_fault_with_an_infinite_interval_never_occurs() {
     let (mut world, _) = world(1);
-    let crashes = Some(Rhythm { every: Duration::MAX, lasting: ms(1)..ms(2) });
+    let crashes = Some(Recurrence { every: Duration::MAX, lasting: ms(1)..ms(2) });
     world.unleash(Faults { crashes, victims: vec![Victim::One], ..Faults::none() });
     run_for(&mut world, 1_000);
     assert!(world.is_up(id(1)));
@@ -479,7 +479,7 @@ fn a_fault_with_an_infinite_interval_never_occurs() {
 
 #[test]
 fn monotonic_clocks_never_run_backward() {
-    let jumps = Some(Rhythm { every: ms(20), lasting: ms(0)..ms(0) });
+    let jumps = Some(Recurrence { every: ms(20), lasting: ms(0)..ms(0) });
     let clocks = Clocks { skew_max: ms(500), drift_ppm_max: 400_000, jumps, jump_max: ms(300) };
     let (mut world, _) = world(3);
     let mut last = [Time::ZERO; 3];

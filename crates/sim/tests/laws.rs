@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
-use quorate_sim::faults::{Coup, Victim};
+use quorate_sim::faults::{LeaderCrash, Victim};
 use quorate_sim::links::{Partition, PartitionKind};
 use quorate_sim::traces::Trace;
 use quorate_sim::{Action, Event, Faults, Node, Promise, Run, Seeds, Swarm, Violation, World};
@@ -108,7 +108,7 @@ fn a_leader_crash_hits_the_newly_elected_node() {
     let no_time = Duration::ZERO..Duration::ZERO;
     let lasting = Duration::from_millis(50)..Duration::from_millis(50);
     world.unleash(Faults {
-        coups: Some(Coup { chance: 1_000_000, after: no_time, lasting }),
+        leader_crashes: Some(LeaderCrash { chance: 1_000_000, after: no_time, lasting }),
         ..Faults::none()
     });
     order(&mut world, 2, Order::WakeAt(1_000));
@@ -194,11 +194,11 @@ fn a_scenario_that_does_not_replay_is_reported() {
 #[test]
 fn a_power_failure_crashes_all_nodes() {
     let (mut world, _) = world(3);
-    let rhythm = quorate_sim::faults::Rhythm {
+    let recurrence = quorate_sim::faults::Recurrence {
         every: Duration::from_millis(10),
         lasting: Duration::from_secs(1)..Duration::from_secs(2),
     };
-    world.unleash(Faults { crashes: Some(rhythm), victims: vec![Victim::All], ..Faults::none() });
+    world.unleash(Faults { crashes: Some(recurrence), victims: vec![Victim::All], ..Faults::none() });
     run_for(&mut world, 100);
     assert_eq!(world.alive().count(), 0);
     world.heal().unwrap();

@@ -7,7 +7,7 @@ use quorate_core::{NodeId, Time};
 use quorate_sim::check::models::Counter;
 use quorate_sim::check::{Budget, Call, Register, Value};
 use quorate_sim::clients::Recorder;
-use quorate_sim::faults::{DiskPromise, Disks, Rhythm};
+use quorate_sim::faults::{DiskPromise, Disks, Recurrence};
 use quorate_sim::seeds::{Failure, Reduction};
 use quorate_sim::traces::Trace;
 use quorate_sim::{Action, Event, Faults, Node, Promise, Run, Seeds, Swarm, Violation, World};
@@ -343,8 +343,8 @@ fn a_fault_that_no_node_supports_fails_the_run() {
     };
     assert_eq!(run(rot, || Small(0)), ignored("rot"));
     assert_eq!(run(full, || BitRotNode), ignored("full"));
-    let rhythm = Rhythm { every: Duration::from_secs(1), lasting: Duration::ZERO..Duration::ZERO };
-    let stalls = Disks { stalls: Some(rhythm), ..Disks::default() };
+    let recurrence = Recurrence { every: Duration::from_secs(1), lasting: Duration::ZERO..Duration::ZERO };
+    let stalls = Disks { stalls: Some(recurrence), ..Disks::default() };
     assert_eq!(run(stalls, || Small(0)), ignored("stalls"));
     for (lost_max, expected) in [(1, Ok(())), (3, ignored("lost_max"))] {
         assert_eq!(run(Disks { lost_max, ..Disks::default() }, || BitRotNode), expected);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 use quorate_raft::Config;
-use quorate_sim::faults::{Coup, DiskPromise};
+use quorate_sim::faults::{DiskPromise, LeaderCrash};
 use quorate_sim::{Faults, Promise, Swarm};
 
 use super::features::{DRIFT_PPM_MAX, Features};
@@ -190,7 +190,7 @@ fn shorten_terms(swarm: &mut Swarm, config: &mut Config, faults: &mut Faults) {
     config.inflight_messages_max = 1;
     config.snapshot_after_bytes = 1 << 20;
     config.uncommitted_bytes_max = 1 << 20;
-    faults.coups = Some(Coup {
+    faults.leader_crashes = Some(LeaderCrash {
         chance: 800_000,
         after: Duration::ZERO..ms(swarm.pick("reign_ms", &[10, 40, 150])),
         lasting: ms(1)..config.election_timeout_max * swarm.pick("absence_elections", &[1, 3]),

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::cluster::Cluster;
 use super::program::Program;
 use crate::faults::Faults;
-use crate::reduction::StrikeKind;
+use crate::reduction::FaultKind;
 use crate::scheduler::{Effect, Injection, Scheduled, Scheduler};
 use crate::violation::Violation;
 
@@ -54,7 +54,7 @@ impl Nemesis {
         self.queue.first_key_value().map(|((at, _), _)| *at)
     }
 
-    fn schedule_next(&mut self, now: Time, kind: StrikeKind) {
+    fn schedule_next(&mut self, now: Time, kind: FaultKind) {
         if let Some(at) = self.scheduler.next(kind, now) {
             self.push(at, Scheduled::Recurring(kind));
         }
@@ -94,8 +94,8 @@ fn turn<P: Program>(cluster: &Cluster<P>) -> Result<(), Violation> {
             Scheduled::Recurring(kind) => inject(cluster, now, kind),
             Scheduled::Heal(number) => cluster.heal_fault(number),
             Scheduled::Restart(node, _) => cluster.start_in_background(node),
-            Scheduled::LeaderCrash(strike, node) => {
-                let downtime = nemesis.borrow().scheduler.leader_downtime(|seed| strike.timing_rng(seed));
+            Scheduled::LeaderCrash(fault, node) => {
+                let downtime = nemesis.borrow().scheduler.leader_downtime(|seed| fault.timing_rng(seed));
                 if let Some(lasting) = downtime {
                     crash_for(cluster, now, node, lasting);
                 }
@@ -112,7 +112,7 @@ fn turn<P: Program>(cluster: &Cluster<P>) -> Result<(), Violation> {
     Ok(())
 }
 
-fn inject<P: Program>(cluster: &Cluster<P>, now: Time, kind: StrikeKind) {
+fn inject<P: Program>(cluster: &Cluster<P>, now: Time, kind: FaultKind) {
     let nemesis = &cluster.0.nemesis;
     let prominent = cluster.prominent();
     let running: Vec<_> =
@@ -146,7 +146,7 @@ fn crash_for<P: Program>(cluster: &Cluster<P>, now: Time, node: NodeId, lasting:
     cluster.0.nemesis.borrow_mut().push(now + lasting, Scheduled::Restart(node, 0));
 }
 
-const SUPPORTED: [StrikeKind; 4] = [StrikeKind::Cut, StrikeKind::Slow, StrikeKind::Clog, StrikeKind::Crash];
+const SUPPORTED: [FaultKind; 4] = [FaultKind::Cut, FaultKind::Slow, FaultKind::Clog, FaultKind::Crash];
 /// The maximum interval between invariant checks.
 const TICK: Duration = Duration::from_millis(5);
 /// The resolution of Tokio's timers.

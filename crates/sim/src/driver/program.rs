@@ -46,7 +46,7 @@ pub trait Program: 'static {
     }
 
     /// Returns whether the node is a priority fault target, such as a leader. Used by
-    /// [`Victim::Prominent`](crate::faults::Victim::Prominent) and [`Coup`](crate::faults::Coup). Default: `false`.
+    /// [`Victim::Prominent`](crate::faults::Victim::Prominent) and [`LeaderCrash`](crate::faults::LeaderCrash). Default: `false`.
     #[doc(alias = "is_leader")]
     fn prominent(&self, handle: &Self::Node) -> bool {
         let _ = handle;

@@ -4,7 +4,7 @@ use std::hash::{BuildHasherDefault, Hash};
 
 use quorate_core::{Fingerprint, NodeId, Rng, Time};
 
-use super::{Explorer, Scene};
+use super::{Explorer, GlobalState};
 use crate::clock::WallClock;
 use crate::node::{Action, Event, NO_FINGERPRINT, Node, Start};
 use crate::violation::Violation;
@@ -175,12 +175,12 @@ where
         local.may_pass && (self.explorer.may_pass)(&local.node, &self.histories[history as usize])
     }
 
-    pub(super) fn scene(&self, nodes: &[u32], history: u32) -> Scene<'_, N, H> {
-        let scene = nodes.iter().map(|place| {
+    pub(super) fn global(&self, nodes: &[u32], history: u32) -> GlobalState<'_, N, H> {
+        let global = nodes.iter().map(|place| {
             let local = &self.nodes[*place as usize];
             (self.explorer.ids[local.slot], &local.node)
         });
-        Scene { nodes: scene.collect(), history: &self.histories[history as usize] }
+        GlobalState { nodes: global.collect(), history: &self.histories[history as usize] }
     }
 
     /// The text that identifies a message or task.

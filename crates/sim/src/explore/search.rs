@@ -296,12 +296,12 @@ where
         }
         let explorer = self.catalogue.explorer;
         if !explorer.properties.is_empty() || !explorer.goals.is_empty() {
-            let scene = self.catalogue.scene(state.nodes(), state.history());
+            let global = self.catalogue.global(state.nodes(), state.history());
             for (name, holds) in &explorer.properties {
-                holds(&scene).map_err(|detail| Violation::new(*name, detail))?;
+                holds(&global).map_err(|detail| Violation::new(*name, detail))?;
             }
             for (name, reached) in &explorer.goals {
-                *self.explored.reached.entry(name).or_default() += u64::from(reached(&scene));
+                *self.explored.reached.entry(name).or_default() += u64::from(reached(&global));
             }
         }
         self.origins.parents.push(parent);

@@ -4,7 +4,7 @@ use std::hash::Hash;
 
 use quorate_core::Time;
 
-use super::Scene;
+use super::GlobalState;
 use super::catalogue::{CASCADE_MAX, Catalogue, Cause, drain, endless, message_text};
 use crate::node::{Action, Event, Node};
 use crate::violation::Violation;
@@ -108,9 +108,9 @@ where
     /// Checks the invariants after a step.
     fn judge(&self, walk: &Walk<N, H>) -> Result<(), Violation> {
         let nodes = self.explorer.ids.iter().copied().zip(walk.nodes.iter().map(|(node, ..)| node)).collect();
-        let scene = Scene { nodes, history: &walk.history };
+        let global = GlobalState { nodes, history: &walk.history };
         for (name, holds) in &self.explorer.properties {
-            holds(&scene).map_err(|detail| Violation::new(*name, detail))?;
+            holds(&global).map_err(|detail| Violation::new(*name, detail))?;
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use super::{Clocks, Coup, Disks, Faults, Rhythm, Victim};
+use super::{Clocks, Disks, Faults, LeaderCrash, Recurrence, Victim};
 use crate::network::Link;
 use crate::partition::PartitionKind;
 use crate::promise::{ClockPromise, DiskPromise, Promise};
@@ -23,7 +23,7 @@ impl Faults {
         let [slowness, clogs] = ["slow_every_ms", "clog_every_ms"]
             .map(|name| rarely(swarm, promise.delay, name, &[700, 2_000], ms(20)..ms(1_500)));
         let slow_factor_max = if slowness.is_some() { swarm.pick("slow_factor", &[5, 50, 500]) } else { 1 };
-        let (crashes, victims, coups) = draw_crashes(swarm, promise);
+        let (crashes, victims, leader_crashes) = draw_crashes(swarm, promise);
         Self {
             link: draw_link(swarm, promise),
             partitions,
@@ -33,9 +33,9 @@ impl Faults {
             clogs,
             crashes,
             victims,
-            coups,
+            leader_crashes,
             down_max: promise.down_max,
-            pauses: rhythm(swarm, promise.pauses, "pause_every_ms", &[2_500, 800], ms(20)..ms(1_200)),
+            pauses: recurrence(swarm, promise.pauses, "pause_every_ms", &[2_500, 800], ms(20)..ms(1_200)),
             clocks: Clocks::draw(swarm, &promise.clocks),
             disks: Disks::draw(swarm, &promise.disks),
         }
@@ -117,35 +117,38 @@ fn draw_link(swarm: &mut Swarm, promise: &Promise) -> Link {
     }
 }
 
-fn draw_partitions(swarm: &mut Swarm, kinds: &[PartitionKind]) -> (Option<Rhythm>, Vec<PartitionKind>) {
+fn draw_partitions(swarm: &mut Swarm, kinds: &[PartitionKind]) -> (Option<Recurrence>, Vec<PartitionKind>) {
     if kinds.is_empty() {
         return (None, Vec::new());
     }
-    let every = rhythm(swarm, true, "partition_every_ms", &[2_500, 1_000, 400], ms(50)..ms(1_500));
+    let every = recurrence(swarm, true, "partition_every_ms", &[2_500, 1_000, 400], ms(50)..ms(1_500));
     (every, swarm.some("partition_kinds", kinds, 400_000))
 }
 
-fn draw_crashes(swarm: &mut Swarm, promise: &Promise) -> (Option<Rhythm>, Vec<Victim>, Option<Coup>) {
-    let crashes = rhythm(swarm, promise.crashes, "crash_every_ms", &[2_000, 800, 300], ms(1)..ms(800));
+fn draw_crashes(
+    swarm: &mut Swarm,
+    promise: &Promise,
+) -> (Option<Recurrence>, Vec<Victim>, Option<LeaderCrash>) {
+    let crashes = recurrence(swarm, promise.crashes, "crash_every_ms", &[2_000, 800, 300], ms(1)..ms(800));
     let everybody = if promise.down_max.is_none() { &ALL_VICTIMS[..] } else { &ALL_VICTIMS[..2] };
     let victims = if crashes.is_some() { swarm.some("victims", everybody, 500_000) } else { Vec::new() };
     let chance = if promise.crashes { swarm.pick("coup_ppm", &[0, 0, 300_000, 800_000]) } else { 0 };
-    let coups = (chance > 0).then(|| Coup {
+    let leader_crashes = (chance > 0).then(|| LeaderCrash {
         chance,
         after: Duration::ZERO..ms(swarm.pick("coup_after_ms", &[2, 10, 50, 300])),
         lasting: ms(1)..ms(swarm.pick("coup_lasting_ms", &[20, 200, 1_000])),
     });
-    (crashes, victims, coups)
+    (crashes, victims, leader_crashes)
 }
 
-fn rhythm(
+fn recurrence(
     swarm: &mut Swarm,
     allowed: bool,
     name: &'static str,
     every: &[u64],
     lasting: Range<Duration>,
-) -> Option<Rhythm> {
-    draw_rhythm(swarm, allowed, name, every, lasting, 2)
+) -> Option<Recurrence> {
+    draw_recurrence(swarm, allowed, name, every, lasting, 2)
 }
 
 /// Enables a fault less often, so that runs without any of the many minor faults remain common.
@@ -155,18 +158,18 @@ fn rarely(
     name: &'static str,
     every: &[u64],
     lasting: Range<Duration>,
-) -> Option<Rhythm> {
-    draw_rhythm(swarm, allowed, name, every, lasting, 6)
+) -> Option<Recurrence> {
+    draw_recurrence(swarm, allowed, name, every, lasting, 6)
 }
 
-fn draw_rhythm(
+fn draw_recurrence(
     swarm: &mut Swarm,
     allowed: bool,
     name: &'static str,
     every: &[u64],
     lasting: Range<Duration>,
     never_weight: usize,
-) -> Option<Rhythm> {
+) -> Option<Recurrence> {
     if !allowed {
         return None;
     }
@@ -174,7 +177,7 @@ fn draw_rhythm(
         .chain(every.iter().map(u64::to_string))
         .collect();
     let millis = swarm.pick(name, &choices).parse().ok()?;
-    Some(Rhythm { every: ms(millis), lasting })
+    Some(Recurrence { every: ms(millis), lasting })
 }
 
 /// A duration that implements `Display`, as swarm choices must.

@@ -145,7 +145,7 @@ impl Shrinker<'_> {
         let run = self.seeds.once(self.scenario, self.found.seed, 0, &shared).run;
         self.runs_left = self.runs_left.saturating_sub(1);
         match part {
-            Part::Faults => run.trace.strikes().into_iter().map(Piece::Fault).collect(),
+            Part::Faults => run.trace.faults().into_iter().map(Piece::Fault).collect(),
             Part::Tasks => (0..run.trace.tasks())
                 .filter(|t| !shared.without_tasks.contains(t))
                 .map(Piece::Task)
@@ -164,7 +164,7 @@ impl Shrinker<'_> {
 
 #[derive(Clone, Copy)]
 enum Piece {
-    Fault(crate::reduction::Strike),
+    Fault(crate::reduction::FaultId),
     Task(u64),
 }
 
@@ -172,7 +172,7 @@ impl Part {
     fn remove(self, from: &mut Reduction, pieces: &[Piece]) {
         for piece in pieces {
             match piece {
-                Piece::Fault(strike) => from.without_faults.insert(*strike),
+                Piece::Fault(fault) => from.without_faults.insert(*fault),
                 Piece::Task(task) => from.without_tasks.insert(*task),
             };
         }
@@ -181,7 +181,7 @@ impl Part {
 
 impl Size {
     fn of(run: &Run, reduction: &Reduction) -> Self {
-        let weight = run.trace.strikes().len() as u64 + tasks(run, reduction);
+        let weight = run.trace.faults().len() as u64 + tasks(run, reduction);
         Self { weight, events: run.trace.events() }
     }
 }

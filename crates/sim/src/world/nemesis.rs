@@ -10,7 +10,7 @@ use crate::clock::Clock;
 use crate::faults::Faults;
 use crate::network::Link;
 use crate::node::{Node, Start};
-use crate::reduction::StrikeKind;
+use crate::reduction::FaultKind;
 use crate::scheduler::{Effect, Injection, LinkFault, Scheduled, Scheduler};
 use crate::trace::{Loss, What};
 use crate::violation::Violation;
@@ -172,10 +172,10 @@ impl<N: Node> World<N> {
                 self.heal_fault(number);
                 Ok(())
             }
-            Scheduled::LeaderCrash(strike, node) => {
+            Scheduled::LeaderCrash(fault, node) => {
                 let downtime = self.scheduler.leader_downtime(|seed| {
                     // The first draw decided that the leader crashes.
-                    let mut rng = strike.rng(seed);
+                    let mut rng = fault.rng(seed);
                     rng.next_u64();
                     rng
                 });
@@ -239,7 +239,7 @@ impl<N: Node> World<N> {
         Ok(())
     }
 
-    fn schedule_next(&mut self, kind: StrikeKind) {
+    fn schedule_next(&mut self, kind: FaultKind) {
         if let Some(at) = self.scheduler.next(kind, self.now) {
             self.push_fault(at, Scheduled::Recurring(kind));
         }
