@@ -27,7 +27,6 @@ use std::time::Duration;
 
 use quorate_core::{Rng, Time};
 
-pub use self::cubic::CubicRate;
 pub use self::cubic_limiter::CubicLimiter;
 use self::recent::Recent;
 use crate::error::{ConfigError, Rejected, RejectedBy};

@@ -1,7 +1,7 @@
 //! Clocks and timers.
 //!
 //! Use [`SystemClock`] in blocking code, `TokioClock` (feature `tokio`) in async code and [`ManualClock`] in
-//! tests. [`CoarseClock`] and `QuantaClock` (feature `quanta`) are cheaper to read than the system clock.
+//! tests. `QuantaClock` (feature `quanta`) is cheaper to read than the system clock.
 //!
 //! # Example
 //!
@@ -14,7 +14,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod coarse;
+#[cfg(test)]
+pub(crate) mod extremes;
 mod manual;
 #[cfg(feature = "quanta")]
 mod quanta;
@@ -30,7 +31,6 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-pub use self::coarse::CoarseClock;
 pub use self::manual::{ManualClock, ManualSleep};
 #[cfg(feature = "quanta")]
 pub use self::quanta::QuantaClock;

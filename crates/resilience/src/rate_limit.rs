@@ -35,7 +35,7 @@ mod quotas;
 mod sliding;
 mod throttle;
 
-pub use self::fair_queue::{FairEntry, FairQueue, FairQueueConfig};
+pub use self::fair_queue::FairQueueConfig;
 #[doc(alias("rate limit", "rate limiter", "rate limiting", "GCRA", "token bucket"))]
 pub use self::gcra::RateLimiter;
 pub use self::gcra::Reservation;
@@ -47,4 +47,4 @@ pub use self::log::SlidingLog;
 pub use self::paced::PacedLimiter;
 pub use self::quota::Quota;
 pub use self::sliding::SlidingCounter;
-pub use self::throttle::{Admit, Released, SharedThrottle, Throttle};
+pub use self::throttle::{Admit, SharedThrottle};

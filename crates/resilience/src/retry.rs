@@ -59,7 +59,6 @@ pub use self::pauses::Pauses;
 pub use self::predicate::retry_if;
 #[cfg(feature = "tokio")]
 pub use self::run::retry;
-pub use self::smooth::{SmoothBackoff, spread_pause};
 pub(crate) use self::state::RetryState;
 #[doc(hidden)]
 pub use self::state::{Repeat, Target};

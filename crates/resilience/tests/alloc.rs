@@ -19,8 +19,7 @@ use quorate_resilience::clock::{Clock, ManualClock, Timer};
 use quorate_resilience::hedge::{HedgeConfig, HedgePolicy};
 use quorate_resilience::load_shed::{Dagor, DagorConfig, LoadShedder, ShedQueue, ShedQueueConfig};
 use quorate_resilience::rate_limit::{
-    FairQueue, FairQueueConfig, KeyedLimiter, Quota, RateLimiter, SharedThrottle, SlidingCounter, SlidingLog,
-    Throttle,
+    FairQueueConfig, KeyedLimiter, Quota, RateLimiter, SharedThrottle, SlidingCounter, SlidingLog,
 };
 use quorate_resilience::retry::{BudgetConfig, RetryConfig};
 use quorate_resilience::{Breaker, Pipeline, Priority, Quantile, Rate, RetryBudget, RetryPolicy, Stages};
@@ -127,18 +126,9 @@ fn no_server_side_policy_allocates() {
 #[test]
 fn queues_allocate_only_when_they_grow() {
     let mut shed = ShedQueue::new(ShedQueueConfig::default()).expect("in range");
-    let mut fair = FairQueue::new(FairQueueConfig::default()).expect("in range");
-    let quota = Quota::per_second(1_000_000, 100).expect("the quota is right");
-    let mut throttle = Throttle::new(quota, FairQueueConfig::default()).expect("in range");
-    (0..7).for_each(|tenant| fair.push(tenant, 1, tenant).expect("there is room"));
-    (0..7).for_each(|tenant| throttle.push(at(0), tenant, 1, at(9_000), tenant).expect("there is room"));
     let mut turn = |number| {
         assert!(shed.push(at(number), number, Priority::Critical, Time::MAX).is_ok());
         keep(shed.pop(at(number)));
-        keep(fair.pop());
-        fair.push(number % 7, 1, number).expect("there is room");
-        keep(throttle.poll(at(number)));
-        throttle.push(at(number), number % 7, 1, at(number + 9_000), number).expect("there is room");
     };
     // Let the queues grow to their full length first.
     (0..100).for_each(&mut turn);

@@ -8,37 +8,20 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 use quorate_resilience::circuit_breaker::{BreakerConfig, BreakerState, Window};
-use quorate_resilience::client_throttle::CubicRate;
 use quorate_resilience::clock::{ManualClock, ManualSleep, Timer};
 use quorate_resilience::fallback::LastGood;
 use quorate_resilience::health::{Health, HealthConfig};
 use quorate_resilience::load_shed::{Popped, ShedQueue, ShedQueueConfig};
-use quorate_resilience::rate_limit::{
-    FairQueueConfig, KeyedLimiter, Quota, RateLimiter, SlidingCounter, SlidingLog, Throttle,
-};
+use quorate_resilience::rate_limit::{KeyedLimiter, Quota, RateLimiter, SlidingCounter, SlidingLog};
 use quorate_resilience::retry::BudgetConfig;
 use quorate_resilience::timeout::{AdaptiveTimeout, TimeoutConfig};
 use quorate_resilience::{Breaker, Priority, Quantile, Rate, RetryBudget};
 
-const HOUR: u64 = 3_600_000;
+use crate::extreme_times::WRONG;
 
 fn at(millis: u64) -> Time {
     Time::from_millis(millis)
 }
-
-/// Readings of a clock that was wrong once or was set back, and the time from which it continues.
-const WRONG: [(&[u64], u64); 7] = [
-    (&[HOUR], 1_000),
-    (&[10 * HOUR, HOUR], 0),
-    (&[HOUR, 1_000, 2 * HOUR], 2_000),
-    // The maximum time, and an hour before it.
-    (&[u64::MAX], 1_000),
-    (&[1_000, u64::MAX, u64::MAX - 1], 2_000),
-    (&[1_000, u64::MAX / 1_000_000 - HOUR], 1_500),
-    (&[1_000, CENTURIES, 2_000, 2_500 + CENTURIES, 3_000, 3_500 + CENTURIES], 4_000),
-];
-/// Three centuries, which is over half the range of `Time`.
-const CENTURIES: u64 = 300 * 365 * 24 * HOUR;
 
 #[test]
 fn a_breakers_window_slides_after_a_clock_jump() {
@@ -139,24 +122,14 @@ fn limits_keep_their_rate_after_a_clock_jump() {
 }
 
 #[test]
-fn delayed_and_shed_calls_are_released_after_a_clock_jump() {
+fn shed_calls_are_released_after_a_clock_jump() {
     for (wrong, from) in WRONG {
-        let quota = Quota::per_second(10, 1).expect("it is in range");
-        let mut throttle = Throttle::new(quota, FairQueueConfig::default()).expect("it is right");
         let mut queue = ShedQueue::new(ShedQueueConfig::default()).expect("it is right");
         for now in wrong.iter().copied().chain([from]) {
-            for item in 0..3 {
-                let _ = throttle.push(at(now), item, 1, Time::MAX, ());
+            for _ in 0..3 {
                 let _ = queue.push(at(now), (), Priority::Critical, Time::MAX);
             }
-            let _ = (throttle.poll(at(now)), throttle.poll(at(now)), queue.pop(at(now)));
-        }
-        let (mut now, mut looks) = (at(from), 0);
-        while let Some(next) = throttle.deadline() {
-            now = now.max(next);
-            while throttle.poll(now).is_some() {}
-            looks += 1;
-            assert!(looks < 100 && now < at(from + 10_000), "{wrong:?}: {now}");
+            let _ = queue.pop(at(now));
         }
         while queue.pop(at(from + 10_000)).is_some() {}
         let later = at(from + 10_001);
@@ -182,22 +155,6 @@ fn health_checks_keep_their_interval_after_a_clock_jump() {
         let now = at(from + 100 * every);
         let next = health.deadline().expect("there is an endpoint");
         assert!(next <= now + Duration::from_millis(every), "{wrong:?}: {next}");
-    }
-}
-
-#[test]
-fn a_throttled_rate_recovers_after_a_clock_jump() {
-    for (wrong, from) in WRONG {
-        let mut rate = CubicRate::new(Time::ZERO);
-        for now in wrong.iter().copied().chain([from]) {
-            rate.response(at(now), true);
-        }
-        let mut now = at(from);
-        for _ in 0..10 {
-            now += rate.acquire(now);
-            rate.response(now, false);
-        }
-        assert!(now.since(at(from)) < Duration::from_secs(30), "{wrong:?}: {:?}", now.since(at(from)));
     }
 }
 

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use quorate_core::{NodeId, Outcome, Time};
 use quorate_resilience::bulkhead::{Bulkhead, BulkheadConfig};
 use quorate_resilience::circuit_breaker::{BreakerConfig, Window};
-use quorate_resilience::client_throttle::{Admission, AdmissionConfig, AdmissionRule, CubicRate};
+use quorate_resilience::client_throttle::{Admission, AdmissionConfig, AdmissionRule};
 use quorate_resilience::clock::{Clock, ManualClock};
 use quorate_resilience::fallback::LastGood;
 use quorate_resilience::health::{Health, HealthConfig};
@@ -16,24 +16,12 @@ use quorate_resilience::hedge::{HedgeConfig, HedgePolicy};
 use quorate_resilience::load_shed::{
     Codel, CodelConfig, Dagor, DagorConfig, LoadShedder, ShedQueue, ShedQueueConfig,
 };
-use quorate_resilience::rate_limit::{
-    FairQueueConfig, KeyedLimiter, Quota, RateLimiter, SlidingCounter, SlidingLog, Throttle,
-};
+use quorate_resilience::rate_limit::{KeyedLimiter, Quota, RateLimiter, SlidingCounter, SlidingLog};
 use quorate_resilience::retry::{BudgetConfig, Hint, RetryConfig, TokenBudget, TokenConfig};
 use quorate_resilience::timeout::Deadline;
 use quorate_resilience::{Breaker, Caller, Failure, Pipeline, Priority, RetryBudget, RetryPolicy, Stages};
 
-/// Times at both ends of the range, around powers of two, and at random.
-fn moments() -> impl Strategy<Value = Vec<Time>> {
-    let moment = prop_oneof![
-        3 => (0_u64..3).prop_map(|back| u64::MAX - back),
-        2 => 0_u64..3,
-        3 => (0_u32..64, -2_i64..3).prop_map(|(bit, off)| (1_u64 << bit).saturating_add_signed(off)),
-        2 => any::<u64>(),
-        4 => 1_000_000_000_000_u64..1_010_000_000_000,
-    ];
-    prop::collection::vec(moment.prop_map(Time::from_nanos), 1..60)
-}
+use crate::extreme_times::moments;
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
@@ -154,8 +142,6 @@ proptest! {
     fn queues_and_shedders_accept_any_time(moments in moments()) {
         let config = BulkheadConfig { limit: 2, weights: vec![1, 1], ..BulkheadConfig::default() };
         let bulkhead = Bulkhead::new(config).expect("it is right");
-        let quota = Quota::per_second(1, 1).expect("it is right");
-        let mut throttle = Throttle::new(quota, FairQueueConfig::default()).expect("it is right");
         let mut queue = ShedQueue::new(ShedQueueConfig::default()).expect("it is right");
         queue.set_service_time(Duration::MAX);
         let mut codel = Codel::new(CodelConfig::default()).expect("it is right");
@@ -170,10 +156,6 @@ proptest! {
             let _ = (bulkhead.expire(other), bulkhead.deadline());
             drop(waiting);
             held.truncate(1);
-            let _ = throttle.push(*now, number as u64 % 3, u32::MAX, other, number);
-            let _ = throttle.push(*now, number as u64 % 3, 1, other, number);
-            while throttle.poll(other).is_some() {}
-            let _ = throttle.deadline();
             let _ = queue.push(*now, number, Priority::ALL[number % 4], other);
             let _ = (queue.pop(other), codel.should_drop(*now, other.since(*now)));
             let _ = (dagor.admit(*now, u16::MAX), admission.admit(*now).is_ok(), admission.refusing(other));
@@ -185,10 +167,9 @@ proptest! {
     }
 
     #[test]
-    fn health_checks_and_rates_accept_any_time(moments in moments()) {
+    fn health_checks_and_deadlines_accept_any_time(moments in moments()) {
         let mut health = Health::new(HealthConfig::default()).expect("it is right");
         let good = LastGood::new(Duration::MAX);
-        let mut rate = CubicRate::new(moments[0]);
         for (number, now) in moments.iter().enumerate() {
             let node = NodeId::new(number as u64 % 3);
             health.insert(*now, node);
@@ -199,8 +180,6 @@ proptest! {
             let _ = (health.view(*now), health.deadline());
             good.store(*now, Arc::new(number));
             let _ = (good.get(*now), good.age(moments[number / 2]));
-            rate.response(*now, number % 2 == 0);
-            let _ = rate.acquire(*now);
             let deadline = Deadline::after(*now, Duration::MAX);
             let _ = (deadline.to_grpc_timeout(*now), deadline.leaves(*now, Duration::MAX), deadline.left(*now));
             let header = Deadline::at(moments[number / 2]).to_grpc_timeout(*now);

@@ -20,6 +20,8 @@ mod config_files;
 #[cfg(feature = "distributed")]
 mod distributed;
 mod ejection;
+#[path = "../src/clock/extremes.rs"]
+mod extreme_times;
 mod extremes;
 mod health;
 mod health_driver;

@@ -1,5 +1,8 @@
 //! The CUBIC send rate, without locks or I/O.
 
+#[cfg(test)]
+mod tests;
+
 use std::time::Duration;
 
 use quorate_core::Time;
@@ -12,24 +15,8 @@ use crate::clock::step::SteadyTime;
 /// It delays nothing until the server first throttles the client. [`CubicLimiter`](crate::client_throttle::CubicLimiter) is
 /// the thread-safe form. The arithmetic uses `libm`, so results match across platforms. See
 /// [`Clock`](crate::clock::Clock) for clock steps.
-///
-/// ```
-/// use std::time::Duration;
-/// use quorate_resilience::client_throttle::CubicRate;
-/// use quorate_resilience::Time;
-///
-/// let mut rate = CubicRate::new(Time::ZERO);
-/// assert_eq!(rate.acquire(Time::ZERO), Duration::ZERO);
-/// for millis in (0..2_000).step_by(100) {
-///     rate.response(Time::from_millis(millis), false);
-/// }
-/// rate.response(Time::from_millis(2_000), true);
-/// let sending = rate.per_second().expect("it was throttled");
-/// assert!((sending - 7.0).abs() < 0.5, "70 % of the measured rate");
-/// ```
-#[doc(alias("adaptive retry"))]
 #[derive(Clone, PartialEq, Debug)]
-pub struct CubicRate {
+pub(crate) struct CubicRate {
     time: SteadyTime,
     throttled: bool,
     fill_rate: f64,
@@ -54,7 +41,7 @@ const HALF_SECOND: u64 = 500_000_000;
 
 impl CubicRate {
     /// Creates the state of a client that has not been throttled.
-    pub fn new(now: Time) -> Self {
+    pub(crate) fn new(now: Time) -> Self {
         let time = SteadyTime::starting_at(now);
         let now = time.newest();
         Self {
@@ -73,7 +60,7 @@ impl CubicRate {
     }
 
     /// Reserves one request and returns how long to wait before sending it. Reservations are served in order.
-    pub fn acquire(&mut self, now: Time) -> Duration {
+    pub(crate) fn acquire(&mut self, now: Time) -> Duration {
         if !self.throttled {
             return Duration::ZERO;
         }
@@ -85,12 +72,12 @@ impl CubicRate {
     }
 
     /// Returns an unused reservation.
-    pub fn give_back(&mut self) {
+    pub(crate) fn give_back(&mut self) {
         self.tokens = (self.tokens + 1.0).min(self.capacity);
     }
 
     /// Records a response and whether it was a throttling response.
-    pub fn response(&mut self, now: Time, throttling: bool) {
+    pub(crate) fn response(&mut self, now: Time, throttling: bool) {
         let now = self.time.pass(now);
         self.measure(now);
         let wanted = if throttling {
@@ -110,7 +97,7 @@ impl CubicRate {
     }
 
     /// Returns the allowed requests per second, or `None` before the first throttling response.
-    pub fn per_second(&self) -> Option<f64> {
+    pub(crate) fn per_second(&self) -> Option<f64> {
         self.throttled.then_some(self.fill_rate)
     }
 
@@ -118,7 +105,7 @@ impl CubicRate {
     ///
     /// It starts at `0.7 * last_max`, regains `last_max` after `cbrt(0.75 * last_max)` seconds, and then
     /// accelerates.
-    pub fn curve(last_max: f64, since: Duration) -> f64 {
+    pub(crate) fn curve(last_max: f64, since: Duration) -> f64 {
         let recovery_seconds = libm::cbrt(last_max * (1.0 - BETA) / SCALE);
         let since_recovery = since.as_secs_f64() - recovery_seconds;
         SCALE * since_recovery * since_recovery * since_recovery + last_max

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use super::CubicRate;
+use super::cubic::CubicRate;
 use crate::error::{Rejected, RejectedBy};
 use crate::pipeline::{Ended, Gate, GateKind, Pass};
 use crate::sync::{Mutex, hold};
 
-/// A thread-safe [`CubicRate`] for [`Stages::cubic`](crate::Stages::cubic). It delays calls to the rate that
+/// An adaptive send rate for [`Stages::cubic`](crate::Stages::cubic): CUBIC (RFC 9438) applied to requests, as
+/// in the AWS SDKs' adaptive mode. Once the server has throttled the client, it delays calls to the rate that
 /// the server accepts.
 ///
 /// The result classifier must mark throttling responses with [`Failure::for_load`](crate::Failure::for_load).

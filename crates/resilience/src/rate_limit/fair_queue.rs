@@ -10,19 +10,6 @@ use crate::lists::{List, Lists};
 
 /// A weighted fair queue across tenants, using start-time fair queueing (Goyal, Vin and Cheng, 1996).
 ///
-/// ```
-/// use quorate_resilience::rate_limit::{FairQueue, FairQueueConfig};
-///
-/// let mut queue = FairQueue::new(FairQueueConfig::default()).expect("valid config");
-/// for call in 0..3 {
-///     queue.push(1, 1, call).expect("there is room");
-/// }
-/// queue.push(2, 1, 100).expect("there is room");
-/// let order: Vec<i32> =
-///     std::iter::from_fn(|| queue.pop()).map(|popped| popped.item).collect();
-/// assert_eq!(order, [0, 100, 1, 2]);
-/// ```
-///
 /// # Guarantees
 ///
 /// - For two continuously backlogged tenants, the served cost per weight differs by at most the sum of their
@@ -38,8 +25,7 @@ use crate::lists::{List, Lists};
 /// # Cost
 ///
 /// Push and pop are O(log tenants). Entry memory is reused. There is no internal locking.
-#[doc(alias("fair queueing", "WFQ", "SFQ"))]
-pub struct FairQueue<T> {
+pub(crate) struct FairQueue<T> {
     config: FairQueueConfig,
     index: BTreeMap<u64, u32>,
     tenants: Vec<Tenant>,
@@ -76,7 +62,7 @@ struct Entry<T> {
     number: u64,
 }
 
-/// Capacity limits for a [`FairQueue`].
+/// Capacity limits for the queue of a [`SharedThrottle`](super::SharedThrottle).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FairQueueConfig {
     /// Maximum tenants tracked, 1 to 1,000,000. Default: 1,024.
@@ -115,13 +101,13 @@ impl FairQueueConfig {
 
 /// An entry returned by a [`FairQueue`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct FairEntry<T> {
+pub(crate) struct FairEntry<T> {
     /// The tenant ID.
-    pub tenant: u64,
+    pub(crate) tenant: u64,
     /// The entry's cost.
-    pub cost: u32,
+    pub(crate) cost: u32,
     /// The queued value.
-    pub item: T,
+    pub(crate) item: T,
 }
 
 impl<T> FairQueue<T> {
@@ -130,7 +116,7 @@ impl<T> FairQueue<T> {
     /// # Errors
     ///
     /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: FairQueueConfig) -> Result<Self, ConfigError> {
+    pub(crate) fn new(config: FairQueueConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self {
             config,
@@ -146,32 +132,11 @@ impl<T> FairQueue<T> {
         })
     }
 
-    /// Enqueues an item with weight 1. A zero cost is treated as 1.
-    ///
-    /// # Errors
-    ///
-    /// See [`push_weighted`](Self::push_weighted).
-    pub fn push(&mut self, tenant: u64, cost: u32, item: T) -> Result<(), (T, Rejected)> {
-        self.push_weighted(tenant, 1, cost, item)
-    }
-
-    /// Enqueues an item with the tenant's `weight`. A zero weight or cost is treated as 1.
-    ///
-    /// # Errors
+    /// Enqueues an item and returns a handle for [`take_out`](Self::take_out). A zero weight or cost is
+    /// treated as 1.
     ///
     /// Returns the item with [`RejectedBy::QueueFull`] if the tenant or queue is at capacity, or with
     /// [`RejectedBy::TooManyTenants`].
-    pub fn push_weighted(
-        &mut self,
-        tenant: u64,
-        weight: u32,
-        cost: u32,
-        item: T,
-    ) -> Result<(), (T, Rejected)> {
-        self.put(tenant, weight, cost, item).map(drop)
-    }
-
-    /// Enqueues an item and returns a handle for [`take_out`](Self::take_out).
     pub(crate) fn put(&mut self, tenant: u64, weight: u32, cost: u32, item: T) -> Result<u32, (T, Rejected)> {
         let at = match self.room_for(tenant) {
             Ok(at) => at,
@@ -198,7 +163,7 @@ impl<T> FairQueue<T> {
     }
 
     /// Removes and returns the next entry.
-    pub fn pop(&mut self) -> Option<FairEntry<T>> {
+    pub(crate) fn pop(&mut self) -> Option<FairEntry<T>> {
         let Entry { item, tenant, cost, start, .. } = self.unlink(self.first()?)?;
         self.virtual_time = start;
         // The tenant's later entries keep their start times.
@@ -211,7 +176,7 @@ impl<T> FairQueue<T> {
     }
 
     /// Returns the next entry without removing it.
-    pub fn peek(&self) -> Option<FairEntry<&T>> {
+    pub(crate) fn peek(&self) -> Option<FairEntry<&T>> {
         let Entry { item, tenant, cost, .. } = self.entries.get(self.first()?)?;
         Some(FairEntry { tenant: self.tenants[*tenant as usize].id, cost: *cost, item })
     }
@@ -238,17 +203,13 @@ impl<T> FairQueue<T> {
     }
 
     /// Returns the number of entries.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// Returns whether the queue is empty.
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
     /// Returns the number of tenants tracked, including idle ones.
-    pub fn tenants(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn tenants(&self) -> usize {
         self.tenants.len()
     }
 

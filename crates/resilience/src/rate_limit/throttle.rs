@@ -1,6 +1,8 @@
 //! A rate limiter behind a fair queue, as a sans-IO state machine.
 
 mod shared;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 
@@ -9,38 +11,14 @@ use quorate_core::Time;
 pub use self::shared::{Admit, SharedThrottle};
 use crate::error::{ConfigError, Rejected, RejectedBy};
 use crate::heap::Heap;
-use crate::rate_limit::{FairQueue, FairQueueConfig, Quota, RateLimiter};
+use crate::rate_limit::fair_queue::FairQueue;
+use crate::rate_limit::{FairQueueConfig, Quota, RateLimiter};
 
 /// A rate limiter that queues excess calls and shares the rate fairly between tenants.
 ///
-/// It is sans-IO: [`push`](Self::push) calls, [`poll`](Self::poll) until `None`, and poll again at
+/// It is sans-IO: [`put`](Self::put) calls, [`poll`](Self::poll) until `None`, and poll again at
 /// [`deadline`](Self::deadline). [`SharedThrottle`] is the async form.
-///
-/// ```
-/// use quorate_resilience::rate_limit::{FairQueueConfig, Quota, Released, Throttle};
-/// use quorate_resilience::Time;
-///
-/// let quota = Quota::per_second(10, 1).expect("valid config");
-/// let mut throttle =
-///     Throttle::new(quota, FairQueueConfig::default()).expect("valid config");
-/// let now = Time::from_millis(0);
-/// for call in ["a1", "a2", "a3"] {
-///     throttle.push(now, 1, 1, Time::MAX, call).expect("there is room");
-/// }
-/// throttle.push(now, 2, 1, Time::MAX, "b1").expect("there is room");
-/// assert_eq!(throttle.poll(now), Some(Released::Run("a1")));
-/// assert_eq!(throttle.poll(now), None);
-/// assert_eq!(throttle.deadline(), Some(Time::from_millis(100)));
-/// assert_eq!(throttle.poll(Time::from_millis(100)), Some(Released::Run("b1")));
-/// ```
-///
-/// # Guarantees
-///
-/// - Released calls obey the quota, as in [`RateLimiter`].
-/// - Fairness and capacity limits are those of [`FairQueue`].
-/// - An expired call is returned on polling, wherever it is in the queue. It uses neither quota nor its
-///   tenant's share.
-pub struct Throttle<T> {
+pub(crate) struct Throttle<T> {
     limiter: RateLimiter,
     queue: FairQueue<T>,
     /// The deadlines of the entries, by their names in the queue.
@@ -50,7 +28,7 @@ pub struct Throttle<T> {
 
 /// An item returned by [`Throttle::poll`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Released<T> {
+pub(crate) enum Released<T> {
     /// Run the call now.
     Run(T),
     /// The call's deadline passed while it was queued.
@@ -63,7 +41,7 @@ impl<T> Throttle<T> {
     /// # Errors
     ///
     /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(quota: Quota, bounds: FairQueueConfig) -> Result<Self, ConfigError> {
+    pub(crate) fn new(quota: Quota, bounds: FairQueueConfig) -> Result<Self, ConfigError> {
         Ok(Self {
             limiter: RateLimiter::new(quota),
             queue: FairQueue::new(bounds)?,
@@ -72,40 +50,10 @@ impl<T> Throttle<T> {
         })
     }
 
-    /// Enqueues a call with weight 1. It needs `cost` permits, at least 1.
-    ///
-    /// # Errors
-    ///
-    /// See [`push_weighted`](Self::push_weighted).
-    pub fn push(
-        &mut self,
-        now: Time,
-        tenant: u64,
-        cost: u32,
-        deadline: Time,
-        item: T,
-    ) -> Result<(), (T, Rejected)> {
-        self.push_weighted(now, (tenant, 1), cost, deadline, item)
-    }
-
-    /// Enqueues a call for a `(tenant, weight)` pair.
-    ///
-    /// # Errors
+    /// Enqueues a call that needs `cost` permits, and returns a handle for [`take_out`](Self::take_out).
     ///
     /// Returns the item with [`RejectedBy::TooLate`] if the deadline has passed, [`RejectedBy::AboveBurst`]
-    /// if `cost` exceeds the burst, or an error of [`FairQueue::push_weighted`].
-    pub fn push_weighted(
-        &mut self,
-        now: Time,
-        (tenant, weight): (u64, u32),
-        cost: u32,
-        deadline: Time,
-        item: T,
-    ) -> Result<(), (T, Rejected)> {
-        self.put(now, (tenant, weight), cost, deadline, item).map(drop)
-    }
-
-    /// Enqueues an item and returns a handle for [`take_out`](Self::take_out).
+    /// if `cost` exceeds the burst, or an error of [`FairQueue::put`].
     fn put(
         &mut self,
         now: Time,
@@ -137,7 +85,7 @@ impl<T> Throttle<T> {
     }
 
     /// Returns the next call that may run or has expired, if any.
-    pub fn poll(&mut self, now: Time) -> Option<Released<T>> {
+    pub(crate) fn poll(&mut self, now: Time) -> Option<Released<T>> {
         if let Some((_, late)) = self.deadlines.first().filter(|(deadline, _)| *deadline <= now) {
             return self.take_out(late).map(Released::TooLate);
         }
@@ -158,25 +106,20 @@ impl<T> Throttle<T> {
 
     /// Returns when to [`poll`](Self::poll) next, or `None` if the queue is empty. After a push it may be in
     /// the past.
-    pub fn deadline(&self) -> Option<Time> {
+    pub(crate) fn deadline(&self) -> Option<Time> {
         let soonest = self.deadlines.first()?.0;
         Some(self.next.min(soonest))
     }
 
     /// Changes the quota without refilling the burst.
-    pub fn change_quota(&mut self, now: Time, quota: Quota) {
+    pub(crate) fn change_quota(&mut self, now: Time, quota: Quota) {
         self.limiter.change_quota(now, quota);
         self.next = now;
     }
 
     /// Returns the number of queued calls.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.queue.len()
-    }
-
-    /// Returns whether the queue is empty.
-    pub fn is_empty(&self) -> bool {
-        self.queue.is_empty()
     }
 }
 

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use quorate_core::{Backoff, Rng};
 
-use super::{RetryConfig, SmoothBackoff, spread_pause};
+use super::RetryConfig;
+use super::smooth::{SmoothBackoff, spread_pause};
 use crate::rate::Rate;
 
 /// The backoff strategy: how delays grow from [`RetryConfig::first_pause`] to the cap,
@@ -22,7 +23,8 @@ pub enum Pauses {
     /// A delay that grows by `first_pause` each time, varied randomly by up to this fraction in either
     /// direction.
     Linear(Rate),
-    /// [`SmoothBackoff`], with `first_pause` as the median first delay.
+    /// Exponential backoff with Polly's "decorrelated jitter V2", which avoids clusters of retries at each
+    /// doubling. `first_pause` is the median first delay.
     Smooth,
 }
 

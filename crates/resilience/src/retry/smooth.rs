@@ -11,18 +11,8 @@ use crate::rate::Rate;
 ///
 /// Each delay is the rise of a smooth exponential curve between two random points. Delays range from zero to
 /// `longest`. The arithmetic uses `libm`, so results match across platforms.
-///
-/// ```
-/// use std::time::Duration;
-/// use quorate_resilience::retry::{Rng, SmoothBackoff};
-///
-/// let longest = Duration::from_secs(10);
-/// let mut backoff =
-///     SmoothBackoff::new(Duration::from_millis(100), longest, Rng::from_seed(7));
-/// assert!((0..100).all(|_| backoff.next_pause() <= longest));
-/// ```
 #[derive(Clone, Debug)]
-pub struct SmoothBackoff {
+pub(crate) struct SmoothBackoff {
     median: f64,
     longest: Duration,
     attempt: u32,
@@ -37,12 +27,12 @@ const ATTEMPTS_MAX: u32 = 1_000;
 
 impl SmoothBackoff {
     /// Creates a backoff whose first delay has a median of about `median`. Delays are capped at `longest`.
-    pub fn new(median: Duration, longest: Duration, rng: Rng) -> Self {
+    pub(crate) fn new(median: Duration, longest: Duration, rng: Rng) -> Self {
         Self { median: median.as_secs_f64(), longest, attempt: 0, previous_height: 0.0, rng }
     }
 
     /// Returns the delay before the next attempt and advances the backoff.
-    pub fn next_pause(&mut self) -> Duration {
+    pub(crate) fn next_pause(&mut self) -> Duration {
         // 53 bits are what a float holds.
         let share = (self.rng.next_u64() >> 11) as f64 / (1_u64 << 53) as f64;
         self.next_at(share)
@@ -50,7 +40,7 @@ impl SmoothBackoff {
 
     /// Like [`next_pause`](Self::next_pause), but uses `share`, clamped to between 0 and 1, as the random
     /// value.
-    pub fn next_at(&mut self, share: f64) -> Duration {
+    pub(crate) fn next_at(&mut self, share: f64) -> Duration {
         let share = if share > 0.0 { share.min(1.0) } else { 0.0 };
         let at = f64::from(self.attempt) + share;
         self.attempt = (self.attempt + 1).min(ATTEMPTS_MAX);
@@ -67,10 +57,53 @@ impl SmoothBackoff {
 /// Adds jitter of up to `spread` in either direction to `pause`, then caps the result at `longest`.
 ///
 /// `share` is the random value: 0 gives the shortest delay and [`u64::MAX`] the longest.
-pub fn spread_pause(pause: Duration, spread: Rate, longest: Duration, share: u64) -> Duration {
+pub(crate) fn spread_pause(pause: Duration, spread: Rate, longest: Duration, share: u64) -> Duration {
     // Up to 292 years, so that twice as much times the share is no more than the type holds.
     let whole = pause.as_nanos().min(u128::from(u64::MAX / 2));
     let most = whole * u128::from(spread.get()) / 1_000_000;
     let drawn = 2 * most * u128::from(share) / u128::from(u64::MAX);
     Duration::from_nanos(u64::try_from(whole - most + drawn).unwrap_or(u64::MAX)).min(longest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn smoothed_backoff_matches_its_reference() {
+        let pauses = |share: f64| {
+            let longest = Duration::from_secs(3600);
+            let mut backoff = SmoothBackoff::new(Duration::from_secs(1), longest, Rng::from_seed(1));
+            (0..6).map(move |_| backoff.next_at(share).as_secs_f64() * 1_000.0).collect::<Vec<_>>()
+        };
+        let check = |share, wanted: [f64; 6]| {
+            for (pause, wanted) in pauses(share).into_iter().zip(wanted) {
+                assert!((pause - wanted).abs() < 0.006, "{pause} for {wanted}");
+            }
+        };
+        check(0.0, [0.0, 1377.18, 1460.07, 2865.85, 5717.81, 11430.27]);
+        check(0.5, [897.40, 1093.00, 2035.75, 4045.98, 8083.63, 16163.66]);
+        let mut cut = SmoothBackoff::new(Duration::from_secs(1), Duration::from_secs(4), Rng::from_seed(1));
+        assert!((0..5_000).all(|_| cut.next_pause() <= Duration::from_secs(4)), "the cap holds for ever");
+        assert_eq!(cut.next_at(f64::NAN), Duration::from_secs(4));
+    }
+
+    #[test]
+    fn spread_is_a_quarter_either_way_and_cut_after() {
+        let (pause, quarter) = (Duration::from_secs(1), Rate::percent(25));
+        let of = |longest, share| spread_pause(pause, quarter, longest, share).as_millis();
+        assert_eq!((of(Duration::MAX, 0), of(Duration::MAX, u64::MAX)), (750, 1_250));
+        assert_eq!(of(pause, u64::MAX), 1_000);
+    }
+
+    #[test]
+    fn no_pause_is_too_long_to_be_spread() {
+        let (longest, century) = (Duration::MAX, Duration::from_secs(100 * 365 * 24 * 3_600));
+        for share in [0, 1, u64::MAX / 2, u64::MAX] {
+            let pause = spread_pause(longest, Rate::ALL, longest, share);
+            assert!(share < u64::MAX / 2 || pause > century, "{pause:?}");
+            assert!(spread_pause(longest, Rate::percent(60), longest, share) > century);
+        }
+        assert_eq!(spread_pause(century, Rate::ALL, longest, u64::MAX), 2 * century);
+    }
 }

@@ -20,8 +20,8 @@ use crate::sync::{Mutex, MutexGuard, hold};
 use crate::timeout::Deadline;
 use crate::turns::Turns;
 
-/// An async, thread-safe [`Throttle`]: tasks wait for rate-limit permits in a queue that is fair between
-/// tenants.
+/// A throttle: tasks wait for rate-limit permits in a queue that is fair between tenants. It uses start-time
+/// fair queueing (Goyal, Vin and Cheng, 1996).
 ///
 /// Await [`admit`](Self::admit), or use [`Stages::throttle`](crate::Stages::throttle) in a pipeline.
 ///
@@ -45,13 +45,21 @@ use crate::turns::Turns;
 ///
 /// # Guarantees
 ///
-/// Those of [`Throttle`], with deadlines enforced by timers. There is no background task: one waiter sleeps
+/// - Admitted calls obey the quota, as in [`RateLimiter`](crate::rate_limit::RateLimiter).
+/// - For two continuously backlogged tenants, the served cost per weight differs by at most the sum of their
+///   largest calls' cost per weight. Each tenant's calls keep their order, and an idle tenant earns no credit.
+/// - Reaching the limit for one tenant rejects only that tenant. If the table of tenants is full, a new tenant
+///   evicts an idle one, and is rejected if none is idle.
+/// - A call whose deadline passes in the queue uses neither quota nor its tenant's share.
+///
+/// There is no background task: one waiter sleeps
 /// until the next release or expiry and then hands that role on. The others check once per second, so a
 /// future that is no longer polled delays them by at most that long.
 ///
 /// # Cost
 ///
 /// One timer per waiter. Entering, polling and leaving each take a short lock.
+#[doc(alias("fair queueing", "WFQ", "SFQ"))]
 pub struct SharedThrottle<C> {
     clock: C,
     shared: Mutex<Shared>,
