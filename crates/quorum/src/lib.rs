@@ -57,6 +57,10 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
+// The tests share their cluster with the integration tests, which name this crate.
+#[cfg(test)]
+extern crate self as quorate_quorum;
+
 // The layers, from the bottom up. Each imports only from those before it.
 mod types;
 

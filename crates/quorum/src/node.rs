@@ -25,6 +25,8 @@ mod reconfigure;
 pub(crate) mod recovery;
 #[cfg(feature = "driver")]
 mod redundancy;
+#[cfg(test)]
+mod tests;
 
 use std::hash::{Hash, Hasher};
 
@@ -214,8 +216,7 @@ impl Node {
         self.procedures.wake(&mut self.cx, &self.peers, &mut self.membership);
         self.complete_views();
         self.handoff.wake(&mut self.cx, &mut self.peers);
-        let step =
-            self.storage_scan.wake(&mut self.cx, &self.peers, &mut self.replica, &mut self.maintenance);
+        let step = self.storage_scan.wake(&mut self.cx, &mut self.replica, &mut self.maintenance);
         self.after_scan(step);
         let Maintenance { tombstones, repair, cleanup, .. } = &mut self.maintenance;
         tombstones.wake(&mut self.cx, &mut self.coordinator);
@@ -229,7 +230,6 @@ impl Node {
         self.flush();
         self.peers.wake_marks(&mut self.cx);
         self.peers.recheck_claims(&mut self.cx);
-        self.peers.switch_encoding(&mut self.cx);
         #[cfg(feature = "driver")]
         self.scans.wake(&mut self.cx);
     }
@@ -275,11 +275,6 @@ impl Node {
     /// The known addresses of nodes. Add this node's own, and a seed's, before the first input.
     pub(crate) fn addresses(&mut self) -> &mut Addresses {
         &mut self.peers.addresses
-    }
-
-    /// Lets the node store, unasked, which formats its peers read. Call it before the first input.
-    pub(crate) fn store_switches(&mut self) {
-        self.peers.encoding.is_stored = true;
     }
 
     /// Takes no further write that depends on this replica alone, and returns whether it has answered the

@@ -23,7 +23,7 @@
 //! Each component owns its state. It gets the shared [`context`] with each call, and the node routes results
 //! between components.
 //!
-//! The released API has its own words for some terms: an *owner* is a replica of a key, a *manner* is a
+//! The API has its own words for some terms: an *owner* is a replica of a key, a *manner* is a
 //! keyspace's consistency mode, to *mint* is to assign a dot, to *fill* is to receive a state transfer, and
 //! to *forsake* a node is to accept the loss of its data. The [design page](crate::manual::design) defines
 //! the other terms.

@@ -1,5 +1,7 @@
 //! The integration tests, linked as one binary. A new test file needs a `mod` line here.
 
+// The unit tests use it too, and a package has no `tests` folder.
+#[path = "../src/node/tests/cluster.rs"]
 mod cluster;
 
 mod converge;

@@ -80,16 +80,6 @@ fn samples() -> Vec<(&'static str, Message)> {
         ("register", Body::Register { generation: 2 }),
         ("pull", Body::Pull { fill: 1, keyspace, from: bytes("a"), bytes_max: 1000 }),
         (
-            "pulled",
-            Body::Pulled {
-                fill: 1,
-                keyspace,
-                from: bytes("a"),
-                records: vec![(bytes("a"), bytes("1")), (bytes("b"), bytes(""))],
-                next: Some(bytes("c")),
-            },
-        ),
-        (
             "compare",
             Body::Compare {
                 session: 3,
@@ -105,7 +95,7 @@ fn samples() -> Vec<(&'static str, Message)> {
 }
 
 /// A change to one of these changes the wire format, which breaks mixed-version clusters.
-const FROZEN: [(&str, usize, u64); 26] = [
+const FROZEN: [(&str, usize, u64); 25] = [
     ("read", 67, 0x13606186737baf15),
     ("digest", 67, 0xcd899e2ff3c8460b),
     ("tag", 67, 0x5222a5068e18ec01),
@@ -129,7 +119,6 @@ const FROZEN: [(&str, usize, u64); 26] = [
     ("roster", 66, 0x3756f6f4db5dfce7),
     ("register", 38, 0x118560006ab85c97),
     ("pull", 55, 0xbfe8d882e54886a6),
-    ("pulled", 79, 0xe99f8c4c32e02dd4),
     ("compare", 72, 0x5a75d30b7b9ba6d0),
     ("standing", 43, 0x119e531388d6b429),
 ];

@@ -130,8 +130,7 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// [`AdminError::Failed`] if the file exists or cannot be written, if a key has no quorum, or if the node
-    /// runs release 0.1.4.
+    /// [`AdminError::Failed`] if the file exists or cannot be written, or if a key has no quorum.
     pub async fn backup_whole_store(&self, file: impl AsRef<Path>) -> Result<BackupInfo, AdminError> {
         backup::download_whole_store(&self.contact().await?, file.as_ref()).await
     }

@@ -66,7 +66,7 @@ pub(super) fn require_settings(
     settings: Option<ReplicaSettings>,
 ) -> Result<ReplicaSettings, Failure> {
     settings.ok_or_else(|| {
-        Failure::not_done(format!("node {node} runs release 0.1.5 or earlier, or is no node of a `Cluster`"))
+        Failure::not_done(format!("node {node} runs the previous release, or is no node of a `Cluster`"))
     })
 }
 

@@ -70,7 +70,7 @@ pub(super) struct Report {
     pub(super) addresses: BTreeMap<NodeId, String>,
     pub(super) problem: Option<String>,
     pub(super) details: NodeDetails,
-    /// Only the node of a `Cluster` has them. Release 0.1.5 omits them.
+    /// Only the node of a `Cluster` has them. The previous release omits them.
     pub(super) replicas: Option<ReplicaSettings>,
 }
 

@@ -19,6 +19,7 @@ use crate::replication::context::Ctx;
 use crate::replication::membership::Membership;
 use crate::replication::peers::Peers;
 use crate::types::envelope::control::{Control, Report};
+use crate::types::error::OUTDATED;
 use crate::types::message::Epoch;
 use crate::types::procedure::{Completed, Phase, Procedure, ProcedureError, ProcedureId, ProcedureProgress};
 use crate::types::view::Member;
@@ -260,7 +261,7 @@ impl Run {
             return Err(ProcedureError::Stalled { phase: self.phase, waiting_for, outcome });
         }
         let repairs = *procedure == Procedure::Repair && self.phase == Phase::Transferring;
-        for node in nodes.into_iter().filter(|node| !peers.is_older(*node)) {
+        for node in nodes {
             cx.send_control(node, Control::Poll { token: self.token, repairs });
         }
         Ok(None)
@@ -318,9 +319,6 @@ impl Run {
         if !self.has_acted
             && cx.now.since(self.started) >= cx.config.resend_after.saturating_mul(ALIVE_INTERVALS)
         {
-            if let Some(node) = nodes.iter().find(|node| peers.is_older(**node)) {
-                return Err(ProcedureError::OlderRelease(*node));
-            }
             if let Some((peer, field)) = unfit(peers).find(|(peer, _)| nodes.contains(peer)) {
                 return Err(ProcedureError::Mismatch { peer, field });
             }
@@ -337,7 +335,7 @@ fn unfit(peers: &Peers) -> impl Iterator<Item = (NodeId, &'static str)> {
     peers
         .mismatches()
         .into_iter()
-        .filter(|(_, field)| ["cluster", "release", "strategy", "keyspaces"].contains(field))
+        .filter(|(_, field)| ["cluster", OUTDATED, "strategy", "keyspaces"].contains(field))
 }
 
 /// The token of the polls that no operator has asked for.

@@ -203,7 +203,7 @@ impl StateTransfer {
         }
         if silent.is_some() || transfer.is_bootstrap {
             for peer in cx.peers() {
-                send_losses(cx, peers, peer);
+                send_losses(cx, peer);
             }
         }
         if transfer.mode == Mode::Merge {
@@ -311,10 +311,7 @@ fn local_replicas(cx: &Ctx) -> Option<(Zone, usize)> {
 }
 
 /// Tells a peer of the accepted losses, if there are any.
-pub(crate) fn send_losses(cx: &mut Ctx, peers: &Peers, to: NodeId) {
-    if peers.is_older(to) {
-        return;
-    }
+pub(crate) fn send_losses(cx: &mut Ctx, to: NodeId) {
     if let Some(losses) = cx.current_losses() {
         cx.send_control(to, Control::Losses(losses));
     }

@@ -23,7 +23,6 @@ use crate::maintenance::record_repair::RecordRepair;
 use crate::maintenance::tombstone_purge::TombstonePurge;
 use crate::replication::context::Ctx;
 use crate::replication::context::metadata::Leftovers;
-use crate::replication::peers::Peers;
 use crate::replication::replica::Replica;
 use crate::types::io::ScanId;
 use crate::types::keyspace::Manner;
@@ -51,8 +50,6 @@ pub(crate) struct Maintenance {
     pub(crate) tombstones: TombstonePurge,
     pub(crate) repair: RecordRepair,
     pub(crate) cleanup: Cleanup,
-    /// Whether this process has met a stored set, map or counter, or a value with a time to live.
-    pub(crate) has_format_2: bool,
 }
 
 /// What a step of the scan means for state transfer.
@@ -82,7 +79,6 @@ impl Maintenance {
             tombstones: TombstonePurge::new(cx),
             repair: RecordRepair::default(),
             cleanup: Cleanup::default(),
-            has_format_2: false,
         }
     }
 
@@ -91,7 +87,6 @@ impl Maintenance {
         self.anti_entropy.changed(cx, key, before.version, after.version);
         if before.reclaimable.is_some() || after.reclaimable.is_some() {
             self.cleanup.changed(cx, key, after.reclaimable);
-            self.has_format_2 = true;
         }
         if after.tombstone.is_some() {
             self.tombstones.add(cx, key, age);
@@ -162,7 +157,6 @@ impl StorageScan {
     pub(crate) fn wake(
         &mut self,
         cx: &mut Ctx,
-        peers: &Peers,
         replica: &mut Replica,
         maintenance: &mut Maintenance,
     ) -> Step {
@@ -170,7 +164,7 @@ impl StorageScan {
             return Step::Continue;
         }
         if !self.handover.is_empty() {
-            for key in self.handover.resend(cx, peers) {
+            for key in self.handover.resend(cx) {
                 self.erase(cx, replica, maintenance, key);
             }
             return self.finish_page(cx, maintenance);

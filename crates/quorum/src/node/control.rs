@@ -30,7 +30,7 @@ impl Node {
         }
         self.cx.accept_loss(node);
         for peer in self.cx.peers() {
-            send_losses(&mut self.cx, &self.peers, peer);
+            send_losses(&mut self.cx, peer);
         }
         self.loss_accepted();
     }

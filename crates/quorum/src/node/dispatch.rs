@@ -14,7 +14,7 @@ use crate::replication::coordinator::{Background, Coordinator, Effect};
 use crate::replication::membership::roster;
 use crate::replication::replica::{Job, Observer, Replica};
 use crate::types::envelope::control::Control;
-use crate::types::envelope::exchange::{Exchange, Page, Pull, Scope};
+use crate::types::envelope::exchange::Exchange;
 use crate::types::envelope::{Envelope, Payload};
 use crate::types::error::Refusal;
 use crate::types::io::ScanId;
@@ -146,14 +146,14 @@ impl Node {
         if let Some(autopilot) = &mut self.procedures.autopilot {
             autopilot.heard_from(cx, from);
         }
-        if peers.is_forsaken(from) && !peers.is_older(from) {
+        if peers.is_forsaken(from) {
             self.transfer.returned(from);
         }
         let Ok(envelope) = decoded else { return cx.refuse(from, "malformed protocol extension") };
         let store = envelope.store;
         let is_verified = peers.is_verified(cx, from, &envelope);
         let is_accepted = match &envelope.payload {
-            Payload::Hello(_) | Payload::Unsupported | Payload::Ping(_) | Payload::Pong(_) => true,
+            Payload::Hello(_) | Payload::Outdated | Payload::Ping(_) | Payload::Pong(_) => true,
             Payload::Base(body) if is_verified => {
                 if !roster::recognise(cx, from, store, Some(body)) {
                     return;
@@ -185,8 +185,8 @@ impl Node {
                 self.hello_received(from, epoch.view, &hello);
                 self.release_held();
             }
-            Payload::Unsupported => {
-                peers.legacy_detected(cx, from);
+            Payload::Outdated => {
+                peers.reject_outdated(cx, from);
                 self.release_held();
             }
             Payload::Ping(ping) => peers.ping_received(cx, from, store, ping),
@@ -218,7 +218,7 @@ impl Node {
         }
     }
 
-    /// Routes a message of the kinds that all releases have.
+    /// Routes a message that has a kind of its own in the wire format.
     fn dispatch(&mut self, from: NodeId, message: Message) {
         let cx = &mut self.cx;
         let store = message.store;
@@ -241,16 +241,7 @@ impl Node {
                 self.membership.standing_received(cx, from, epoch, filled, asks);
                 self.complete_views();
             }
-            Body::Pull { fill, keyspace, from: first, bytes_max } => {
-                let pull = Pull { fill, from: Key::new(keyspace, first), bytes_max, scope: Scope::Legacy };
-                self.exchange(from, epoch, Exchange::Pull(pull));
-            }
-            Body::Pulled { fill, keyspace, from: first, records, next } => {
-                let digests = Vec::new();
-                let damaged = Vec::new();
-                let page = Page { fill, from: Key::new(keyspace, first), records, digests, damaged, next };
-                self.exchange(from, epoch, Exchange::Page(page));
-            }
+            Body::Pull { .. } => self.peers.greet(cx, from),
             Body::Compare { .. } => self.maintenance.anti_entropy.receive(cx, from, message),
         }
     }

@@ -8,7 +8,7 @@ pub(crate) const NEEDS_OPERATOR: [&str; 7] =
     [NOT_MEMBER, RETIRED, JOIN_REFUSED, REJECTED, CLAIMED, CLOCK_AHEAD, CLOCK_BEHIND];
 const NOT_MEMBER: &str = "the node is not a member; if it was removed, shut it down, call `add_node` for it or start it on empty storage";
 const JOIN_REFUSED: &str = "the node is not a member, and cannot add itself: its settings differ from the members', or a \
-                            member runs an older release; see its log";
+                            member's release is too old; see its log";
 const REJECTED: &str = "the node's cluster, view or placement differs from that of all other members";
 const CLAIMED: &str = "the node is a cluster of its own, but a running cluster lists its ID; stop that one, or if this node \
                        has lost its disk, give up its new data and start it with a seed on empty storage";

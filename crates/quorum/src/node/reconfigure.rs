@@ -7,7 +7,7 @@ use crate::maintenance::state_transfer::{Mode, StateTransfer, send_losses};
 use crate::maintenance::storage_scan::Step;
 use crate::replication::context::metadata::Leftovers;
 use crate::replication::membership::{check_view, roster};
-use crate::replication::peers::{Witness, is_new_store_of_older_release};
+use crate::replication::peers::Witness;
 use crate::types::envelope::Hello;
 use crate::types::io::Event;
 use crate::types::message::{Epoch, Roster};
@@ -39,7 +39,7 @@ impl Node {
             self.flush();
             self.peers.greet(&mut self.cx, from);
         }
-        if let Some(value) = self.membership.follow(&mut self.cx, value, from, witness) {
+        if let Some(value) = self.membership.follow(&mut self.cx, value, witness) {
             self.adopt(value, Origin::New);
         }
         self.complete_views();
@@ -108,7 +108,7 @@ impl Node {
             self.roster_changed();
         }
         self.cx.send_roster(from);
-        send_losses(&mut self.cx, &self.peers, from);
+        send_losses(&mut self.cx, from);
     }
 
     /// Merges a peer's roster, which may confirm this node's bootstrap or show that its store was replaced.
@@ -149,9 +149,7 @@ impl Node {
 
     /// Completes a handshake. A compatible peer may show that this node's storage is out of date.
     pub(super) fn hello_received(&mut self, from: NodeId, epoch: u64, hello: &Hello) {
-        let is_too_old =
-            self.maintenance.has_format_2 && is_new_store_of_older_release(&self.cx, from, hello);
-        if !self.peers.hello_received(&mut self.cx, from, epoch, hello, is_too_old.then_some("release")) {
+        if !self.peers.hello_received(&mut self.cx, from, epoch, hello) {
             return;
         }
         if let Some(generation) = self.peers.detect_rollback(&mut self.cx, from, hello) {
@@ -165,8 +163,7 @@ impl Node {
         if hello.has_forsaken {
             self.keep_records();
         }
-        self.peers.clear_forsaken(&mut self.cx, from, hello);
-        if epoch < self.cx.view.epoch || (self.cx.plan.is_some() && !hello.has_plan()) {
+        if epoch < self.cx.view.epoch || (self.cx.plan.is_some() && !hello.has_plan) {
             self.cx.send_view(from);
         }
     }

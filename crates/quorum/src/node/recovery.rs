@@ -2,7 +2,7 @@
 //!
 //! [`Node::new`] has these phases:
 //!
-//! 1. It decodes the [entries](states), and checks the configuration against them as they were stored.
+//! 1. It [converts](upgrade) and decodes the [entries](states), and checks the configuration against them.
 //! 2. It drops what a restored backup cannot vouch for, and takes a new actor ID. Components
 //!    copy those values, so this precedes them.
 //! 3. It builds the context and the components, still without a view.
@@ -11,6 +11,7 @@
 //!    cannot leave a restore half handled, or a dot under an actor ID that was not stored.
 
 mod states;
+mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +37,9 @@ use crate::replication::membership::Membership;
 use crate::replication::peers::Peers;
 use crate::replication::replica::Replica;
 use crate::types::config::{Config, Start};
-use crate::types::io::{STATE_ADDRESSES, STATE_CLOCK, STATE_LOSSES, STATE_ORDINALS};
+use crate::types::io::{
+    STATE_ADDRESSES, STATE_CLOCK, STATE_ENCODING, STATE_FEATURES, STATE_LOSSES, STATE_ORDINALS,
+};
 use crate::types::layout::Entry;
 use crate::types::message::Epoch;
 use crate::types::version::Ordinals;
@@ -61,6 +64,8 @@ impl Node {
     /// Creates a node from its recovered state.
     ///
     /// `boot` must be new on each start. `seed` drives retry jitter and should differ between nodes.
+    ///
+    /// Metadata in an older storage format is converted by the node's first [`Output::Persist`](crate::protocol::Output::Persist).
     ///
     /// # Errors
     ///
@@ -100,8 +105,6 @@ impl Node {
         let marks = states.marks.unwrap_or_default();
         let mut peers = Peers::new(&cx, marks.start(cx.boot, states.counters.batches()));
         peers.addresses = states.addresses;
-        peers.encoding.has_switched = states.has_switched;
-        peers.has_features = states.has_features;
         peers.origin = states.origin;
         if startup.has_crashed {
             peers.renew_reservation();
@@ -185,6 +188,8 @@ impl Node {
         let cx = &mut self.cx;
         cx.outbox.write_state(STATE_ORDINALS, &reservations.ordinals.to_le_bytes());
         cx.outbox.write_state(STATE_CLOCK, &reservations.clock.to_le_bytes());
+        cx.outbox.write_state(STATE_ENCODING, &[]);
+        cx.outbox.write_state(STATE_FEATURES, &[]);
         self.transfer.rewrite_checkpoint(cx);
         cx.write_standing();
         cx.write_view();

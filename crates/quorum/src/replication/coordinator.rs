@@ -78,8 +78,6 @@ pub(crate) struct Coordinator {
     paxos: Proposers,
     /// The number of background operations.
     background: usize,
-    /// Whether session tokens carry the view's epoch. Release 0.1.1 cannot decode such a token.
-    tokens_have_epochs: bool,
     read_repairs: ReadRepairs,
     late_acks: LateAcks,
     hedging: Hedging,
@@ -418,7 +416,7 @@ impl Coordinator {
                 let mut session = pending.session.take();
                 if let Some(token) = &mut session {
                     // The epoch tells the session's next coordinator whether that node has missed a view.
-                    if self.tokens_have_epochs && cx.view.epoch > 1 {
+                    if cx.view.epoch > 1 {
                         token.epoch = token.epoch.max(cx.view.epoch);
                     }
                 }

@@ -100,7 +100,6 @@ impl Membership {
         &mut self,
         cx: &mut Ctx,
         value: PlannedView,
-        from: NodeId,
         witness: Witness,
     ) -> Option<PlannedView> {
         let view = &value.view;
@@ -120,11 +119,7 @@ impl Membership {
                 }
                 return None;
             }
-            Witness::Older if !view.may_follow(current) => {
-                cx.refuse(from, "the view cannot follow the current one");
-                return None;
-            }
-            Witness::Older | Witness::Unknown => {}
+            Witness::Unknown => {}
         }
         self.follow_unproven(cx, value)
     }

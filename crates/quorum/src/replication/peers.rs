@@ -5,13 +5,10 @@
 //! restored from an old copy. Messages from a peer are held until it has answered in this process
 //! incarnation, and again after a view change.
 //!
-//! The submodules use what a hello carries: [`marks`] for rollbacks, [`drift`] for clocks, [`addresses`], and
-//! [`encoding`] and [`features`] for rolling upgrades.
+//! The submodules use what a hello carries: [`marks`] for rollbacks, [`drift`] for clocks, and [`addresses`].
 
 mod addresses;
 mod drift;
-mod encoding;
-mod features;
 mod forsaken;
 mod in_flight;
 mod marks;
@@ -25,16 +22,14 @@ use quorate_storage::KeyspaceId;
 use quorate_storage::io::Urgency;
 use xxhash_rust::xxh3::xxh3_64;
 
-use self::encoding::Encoding;
-pub(crate) use self::features::is_new_store_of_older_release;
 use self::in_flight::{InFlight, Transfer};
 pub(crate) use self::marks::Marks;
 use crate::replication::context::Ctx;
 use crate::replication::context::metadata::Leftovers;
 use crate::types::envelope::addresses::Addresses;
-use crate::types::envelope::{Envelope, Hello, Payload, Provenance, Support, Version};
+use crate::types::envelope::{Envelope, Hello, Payload};
+use crate::types::error::OUTDATED;
 use crate::types::io::Event;
-use crate::types::message::Body;
 use crate::types::view::{PlannedView, View};
 use crate::types::wire::put_view;
 
@@ -51,9 +46,6 @@ pub(crate) struct Peers {
     /// so.
     claim: Option<(NodeId, Time)>,
     drift: drift::Drift,
-    pub(crate) encoding: Encoding,
-    /// Whether all members were known to read record format 2.
-    pub(crate) has_features: bool,
     pub(crate) addresses: Addresses,
     pub(crate) origin: origin::Origin,
 }
@@ -83,18 +75,14 @@ struct Link {
     /// The keyspaces that the peer's latest hello has listed.
     keyspaces: Option<Vec<KeyspaceId>>,
     greet_at: Time,
-    /// The store ID that a peer on wire format 1 knows this node by. It answers no other.
-    alias: Option<StoreId>,
     /// The counters of this node's latest marks that were sent and acknowledged.
     sent: u64,
     acknowledged: u64,
     in_flight: InFlight,
-    support: Option<Support>,
-    features: Option<Support>,
     /// The view epoch of the peer's latest hello.
     epoch: u64,
-    /// The version of that hello.
-    version: Version,
+    /// Whether that hello came from new storage, which may have its view only from its configuration.
+    is_configured: bool,
     /// Whether that hello showed this node's cluster, or any cluster to new storage.
     is_related: bool,
     /// Whether the peer caught up without this node's records.
@@ -110,16 +98,12 @@ pub(crate) enum Witness {
     Unknown,
     /// New storage that may have the view only from its configuration.
     Configured,
-    /// A release up to 0.1.1.
-    Older,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum State {
     #[default]
     Unknown,
-    /// The peer runs 0.1.0, which has no handshake.
-    Legacy,
     Verified(StoreId),
     Rejected,
 }
@@ -134,8 +118,6 @@ impl Peers {
             marks,
             claim: None,
             drift: drift::Drift::default(),
-            encoding: Encoding::default(),
-            has_features: false,
             addresses: Addresses::default(),
             origin: origin::Origin::default(),
         }
@@ -164,28 +146,16 @@ impl Peers {
         self.links.get(&peer)?.keyspaces.as_deref()
     }
 
-    /// Whether a peer has confirmed the view of this epoch, or has no way to.
+    /// Whether a peer has confirmed the view of this epoch.
     #[cfg(feature = "driver")]
     pub(crate) fn agrees(&self, peer: NodeId, epoch: u64) -> bool {
-        self.links.get(&peer).is_some_and(|link| link.state == State::Legacy || link.agreed == epoch)
+        self.links.get(&peer).is_some_and(|link| link.agreed == epoch)
     }
 
     /// Whether a peer of this cluster is rejected because it has another view of the current epoch.
     pub(crate) fn is_rival(&self, cx: &Ctx, peer: NodeId) -> bool {
         let is_current = self.links.get(&peer).is_some_and(|link| link.epoch == cx.view.epoch);
         is_current && !self.is_starting() && self.rejected(peer) == Some("view")
-    }
-
-    /// Whether a peer is known to run a release up to 0.1.1, which takes no part in procedures.
-    pub(crate) fn is_older(&self, peer: NodeId) -> bool {
-        self.links
-            .get(&peer)
-            .is_some_and(|link| link.state != State::Unknown && link.version.provenance().is_none())
-    }
-
-    /// Whether a peer is known to take part in state transfer and handover by digests.
-    pub(crate) fn exchanges_digests(&self, peer: NodeId) -> bool {
-        self.links.get(&peer).is_some_and(|link| matches!(link.version, Version::V4(_)))
     }
 
     /// A running node of another cluster that lists this node's ID, while this node is its own only member.
@@ -206,25 +176,17 @@ impl Peers {
         }
     }
 
-    pub(crate) fn has_older_member(&self, cx: &Ctx) -> bool {
-        cx.view.members.iter().any(|member| self.is_older(member.node))
-    }
-
     /// Whether a peer on new storage has been started with a later view, so that it cannot catch up in this
     /// one.
     pub(crate) fn is_ahead(&self, cx: &Ctx, peer: NodeId) -> bool {
-        let is_ahead = |link: &Link| {
-            link.epoch > cx.view.epoch && link.version.provenance().is_some_and(|it| it.is_configured)
-        };
-        self.links.get(&peer).is_some_and(is_ahead)
+        self.links.get(&peer).is_some_and(|link| link.epoch > cx.view.epoch && link.is_configured)
     }
 
     pub(crate) fn witness(&self, peer: NodeId, value: &PlannedView) -> Witness {
-        match self.links.get(&peer).and_then(|link| Some((link.version.provenance()?, link.is_related))) {
-            None => Witness::Older,
-            Some((provenance, _)) if provenance.is_configured && value.plan.is_none() => Witness::Configured,
-            Some((_, true)) => Witness::Known,
-            Some((_, false)) => Witness::Unknown,
+        match self.links.get(&peer) {
+            Some(link) if link.is_configured && value.plan.is_none() => Witness::Configured,
+            Some(link) if link.is_related => Witness::Known,
+            _ => Witness::Unknown,
         }
     }
 
@@ -257,14 +219,20 @@ impl Peers {
         }
     }
 
-    /// The peer has rejected a hello, so it runs 0.1.0.
-    pub(crate) fn legacy_detected(&mut self, cx: &mut Ctx, peer: NodeId) {
-        let lacking = Some(Support::Lacking);
-        self.links.insert(
-            peer,
-            Link { state: State::Legacy, support: lacking, features: lacking, ..Link::default() },
-        );
+    /// Rejects a peer whose release is too old. It gets no answer, so it does not accept this node either.
+    pub(crate) fn reject_outdated(&mut self, cx: &mut Ctx, peer: NodeId) {
+        let link = self.links.entry(peer).or_default();
+        let is_news = link.mismatch != Some(OUTDATED);
+        *link = Link {
+            state: State::Rejected,
+            mismatch: Some(OUTDATED),
+            greet_at: link.greet_at,
+            ..Link::default()
+        };
         cx.peer_clocks.remove(&peer);
+        if is_news {
+            cx.event(Event::Mismatch { peer, field: OUTDATED, is_rejected: true });
+        }
     }
 
     /// Whether the handshake with a message's sender allows handling the message.
@@ -275,16 +243,12 @@ impl Peers {
         let Some(link) = self.links.get(&from) else { return false };
         // A message of another epoch counts for nothing, but makes the nodes exchange their views.
         let is_agreed = link.agreed == cx.view.epoch || message.epoch.view != cx.view.epoch;
-        link.state == State::Legacy || (link.state == State::Verified(message.store) && is_agreed)
+        link.state == State::Verified(message.store) && is_agreed
     }
 
     /// Keeps a message until its sender is verified, and starts that handshake.
     pub(crate) fn hold(&mut self, cx: &mut Ctx, from: NodeId, message: Envelope) {
-        let link = self.links.entry(from).or_default();
-        if let Payload::Base(Body::Roster(roster)) = &message.payload {
-            link.alias = roster.known(cx.config.node).map(|(_, store)| store);
-        }
-        if link.state != State::Rejected {
+        if self.state(from) != State::Rejected {
             if self.held.len() >= HELD_MAX {
                 self.held.pop_front();
             }
@@ -334,13 +298,14 @@ impl Peers {
         true
     }
 
-    /// Repeats the handshakes, because the view or the encoding of values has changed.
+    /// Repeats the handshakes, because what a hello says has changed.
     pub(crate) fn greet_all(&mut self, cx: &mut Ctx) {
+        if self.is_starting() {
+            return;
+        }
         for peer in cx.peers() {
-            if !self.is_starting() && self.state(peer) != State::Legacy {
-                self.links.entry(peer).or_default().greet_at = cx.now;
-                self.greet(cx, peer);
-            }
+            self.links.entry(peer).or_default().greet_at = cx.now;
+            self.greet(cx, peer);
         }
     }
 
@@ -349,10 +314,8 @@ impl Peers {
         let link = self.links.entry(peer).or_default();
         if link.greet_at <= cx.now {
             link.greet_at = cx.now + cx.config.handshake_wait() / 5;
-            let store = link.alias.unwrap_or(cx.store);
             let hello = Hello { asks: true, ..self.hello(cx, peer) };
-            let envelope = Envelope { store, epoch: cx.epoch, payload: Payload::Hello(Box::new(hello)) };
-            cx.outbox.release(peer, envelope, Urgency::Normal);
+            cx.send_now(peer, Payload::Hello(Box::new(hello)), Urgency::Normal);
             cx.expect_answer(peer);
         }
     }
@@ -377,32 +340,19 @@ impl Peers {
             grace: cx.config.tombstones_after.as_secs(),
             stores: self.origin.stores(cx, peer, &self.marks.cluster),
             keyspaces: cx.layout.joint().to_vec(),
-            support: self.support(cx),
-            features: self.feature_support(),
-            version: Version::V4(Provenance {
-                has_plan: cx.plan.is_some(),
-                is_configured: is_new && cx.plan.is_none(),
-            }),
+            has_plan: cx.plan.is_some(),
+            is_configured: is_new && cx.plan.is_none(),
             addresses: self.addresses.for_peer(cx, peer),
         }
     }
 
     /// Compares settings with a peer and answers it. Returns whether the two nodes are compatible.
-    ///
-    /// `objection` is a reason to reject the peer that the two hellos do not show.
-    pub(crate) fn hello_received(
-        &mut self,
-        cx: &mut Ctx,
-        from: NodeId,
-        epoch: u64,
-        theirs: &Hello,
-        objection: Option<&'static str>,
-    ) -> bool {
+    pub(crate) fn hello_received(&mut self, cx: &mut Ctx, from: NodeId, epoch: u64, theirs: &Hello) -> bool {
         let ours = self.hello(cx, from);
         // A node that has a view from its configuration is about to get the plan.
-        let lacks_plan = ours.view == theirs.view && ours.has_plan() != theirs.has_plan();
+        let lacks_plan = ours.view == theirs.view && ours.has_plan != theirs.has_plan;
         let is_same_epoch = epoch == cx.view.epoch && !lacks_plan;
-        let conflict = ours.conflict(theirs, is_same_epoch).or(objection);
+        let conflict = ours.conflict(theirs, is_same_epoch);
         let mismatch = conflict.or_else(|| ours.difference(theirs));
         self.clock_reported(cx, from, theirs.wall);
         let link = self.links.entry(from).or_default();
@@ -416,17 +366,16 @@ impl Peers {
         };
         link.agreed = if is_same_epoch && conflict.is_none() { epoch } else { 0 };
         link.epoch = epoch;
-        link.version = theirs.version;
+        link.is_configured = theirs.is_configured;
         link.keyspaces = Some(theirs.keyspaces.iter().map(|entry| entry.keyspace).collect());
         link.has_forsaken = theirs.has_forsaken;
-        link.is_related = !theirs.stores.is_empty() && (!ours.stores.is_empty() || ours.is_configured());
+        link.is_related = !theirs.stores.is_empty() && (!ours.stores.is_empty() || ours.is_configured);
         // A node with other members has not bootstrapped alone, even if the store shrinks to that node a
         // moment later.
         let has_other_store = theirs.registered.is_some_and(|(_, store)| store != cx.store);
         if conflict == Some("cluster") && has_other_store && is_alone(cx) {
             self.claim = Some((from, cx.now));
         }
-        link.alias = None;
         link.sent = 0;
         link.acknowledged = 0;
         let asks = link.state == State::Unknown;
@@ -438,18 +387,10 @@ impl Peers {
             _ => {}
         }
         if conflict.is_none() {
-            self.support_reported(cx, from, epoch, theirs.support);
-            self.features_reported(cx, from, epoch, theirs.features);
             self.addresses.learn(cx, from, &theirs.addresses);
         }
         if theirs.asks {
-            let answer = Hello {
-                asks,
-                answers: Some(theirs.boot),
-                support: self.support(cx),
-                features: self.feature_support(),
-                ..ours
-            };
+            let answer = Hello { asks, answers: Some(theirs.boot), ..ours };
             cx.send_now(from, Payload::Hello(Box::new(answer)), Urgency::Normal);
         }
         if conflict.is_none() {
@@ -462,7 +403,7 @@ impl Peers {
     fn adopt_cluster(&mut self, cx: &mut Ctx, theirs: &Hello) {
         // A delayed hello may come from a process that has long gone. Other new storage with a view from its
         // configuration is no witness: it may have been misconfigured.
-        let may_adopt = !theirs.is_configured() && theirs.answers == Some(cx.boot) && !cx.has_cluster();
+        let may_adopt = !theirs.is_configured && theirs.answers == Some(cx.boot) && !cx.has_cluster();
         // A list that has this store stays related to the cluster, and a stale peer's may not.
         let is_listed = self.marks.cluster.contains(&origin::hash(cx.config.node, cx.store));
         if may_adopt && !is_listed && !theirs.stores.is_empty() && self.marks.cluster != theirs.stores {

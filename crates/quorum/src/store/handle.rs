@@ -35,7 +35,7 @@ pub(crate) enum Backend {
     Remote(Connection),
 }
 
-// A connection's state is behind locks and stays valid after a panic. The released handles have these traits.
+// A connection's state is behind locks and stays valid after a panic. The public handles promise these traits.
 impl std::panic::UnwindSafe for Backend {}
 impl std::panic::RefUnwindSafe for Backend {}
 

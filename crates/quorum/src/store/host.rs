@@ -29,6 +29,7 @@ use super::outage::{NO_QUORUM, Outage};
 use crate::node::fitness::{JOINING, NEEDS_OPERATOR};
 use crate::node::{Node, Status};
 use crate::types::error::{Error, Refusal};
+use crate::types::error::{OUTDATED, remedy_for_mismatch};
 use crate::types::io::{Event, Input, Output};
 use crate::types::message::Epoch;
 use crate::types::operation::{Failure, Operation, OperationId, Success};
@@ -475,6 +476,9 @@ fn alarm(event: &Event) -> Option<Alarm> {
         Event::Mismatch { peer, field: "cluster", .. } => Alarm::Error(format!(
             "rejected node {peer}: its storage belongs to another cluster; check the peer addresses and the volumes"
         )),
+        Event::Mismatch { peer, field: OUTDATED, .. } => {
+            Alarm::Error(format!("rejected node {peer}: {}", remedy_for_mismatch(OUTDATED)))
+        }
         Event::Mismatch { peer, field, is_rejected: true } => Alarm::Error(format!(
             "rejected node {peer}: its `Config::{field}` differs; use the same on all nodes"
         )),

@@ -233,8 +233,7 @@ impl LastWriter {
     ///
     /// # Errors
     ///
-    /// As for [`put`](Self::put). [`Error::Unsupported`](crate::error::Error::Unsupported) until all members
-    /// run a release after 0.1.3.
+    /// As for [`put`](Self::put).
     #[doc(alias("TTL", "time to live", "expire"))]
     pub async fn put_with_ttl(
         &self,

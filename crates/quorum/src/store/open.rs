@@ -1,6 +1,6 @@
 //! Opens keyspace handles and sessions.
 //!
-//! The released methods cannot become generic over the keyspace: `store.causal("carts".into())` would no
+//! The methods cannot become generic over the keyspace: `store.causal("carts".into())` would no
 //! longer compile.
 
 use quorate_storage::KeyspaceId;

@@ -1,8 +1,6 @@
 //! The typed messages that the protocol logic sends and receives.
 //!
-//! The public [`Message`](crate::protocol::Message) is frozen at wire format 1, so [`compat`] converts at the
-//! node's edge. To extend the protocol, add a [`Version`], and send new payloads only to peers that have
-//! announced it.
+//! [`compat`] converts them to and from the public [`Message`](crate::protocol::Message).
 
 pub(crate) mod addresses;
 pub(crate) mod compat;
@@ -33,34 +31,17 @@ pub(crate) struct Envelope {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Payload {
-    /// A message that all versions have.
     Base(Body),
-    /// How a peer on [`Version::V1`] answers each of the following.
-    Unsupported,
+    /// A hello, or the answer to one, from a peer whose release is too old to work with.
+    Outdated,
     Hello(Box<Hello>),
     Ping(Ping),
     /// Echoes a ping. The mark is omitted if it was not recorded.
     Pong(Ping),
     List(List),
     Listed(Listed),
-    /// From [`Version::V3`] on.
     Control(Box<Control>),
-    /// From [`Version::V4`] on.
     Exchange(Box<Exchange>),
-}
-
-/// A peer's protocol version, with what the version adds to a [`Hello`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum Version {
-    /// Release 0.1.0, which sends no hello.
-    #[default]
-    V1,
-    /// Release 0.1.1: the handshake, pings and key listings.
-    V2,
-    /// Release 0.1.2: agreement on views, and procedures.
-    V3(Provenance),
-    /// State transfer and handover by digests.
-    V4(Provenance),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -89,41 +70,11 @@ pub(crate) struct Hello {
     pub(crate) stores: Vec<u64>,
     /// Sorted by ID.
     pub(crate) keyspaces: Vec<Entry>,
-    /// [`Support::Lacking`] in version 2.
-    pub(crate) support: Support,
-    /// The support for record format 2. [`Support::Lacking`] up to release 0.1.3.
-    pub(crate) features: Support,
-    pub(crate) version: Version,
-    /// Empty in version 2.
-    pub(crate) addresses: Addresses,
-}
-
-/// A node's support for self-describing values.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Support {
-    /// It runs an older release, or is configured to hold the encoding off.
-    Lacking = 0,
-    Ready = 1,
-    /// It knows that all members were ready.
-    Switched = 2,
-}
-
-impl Support {
-    pub(crate) fn from_u8(byte: u8) -> Self {
-        match byte {
-            0 => Self::Lacking,
-            1 => Self::Ready,
-            _ => Self::Switched,
-        }
-    }
-}
-
-/// Where the sender's view comes from.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Provenance {
+    /// Whether the sender's view has a plan.
     pub(crate) has_plan: bool,
     /// Whether the sender has new storage, and may have the view only from its configuration.
     pub(crate) is_configured: bool,
+    pub(crate) addresses: Addresses,
 }
 
 /// Announces a mark. Its echo also shows that earlier messages on its lane are no longer in flight.
@@ -169,24 +120,7 @@ impl From<Exchange> for Payload {
     }
 }
 
-impl Version {
-    pub(crate) fn provenance(self) -> Option<Provenance> {
-        match self {
-            Self::V1 | Self::V2 => None,
-            Self::V3(provenance) | Self::V4(provenance) => Some(provenance),
-        }
-    }
-}
-
 impl Hello {
-    pub(crate) fn is_configured(&self) -> bool {
-        self.version.provenance().is_some_and(|provenance| provenance.is_configured)
-    }
-
-    pub(crate) fn has_plan(&self) -> bool {
-        self.version.provenance().is_some_and(|provenance| provenance.has_plan)
-    }
-
     /// The first difference that makes working together unsafe.
     pub(crate) fn conflict(&self, other: &Self, is_same_epoch: bool) -> Option<&'static str> {
         // Store IDs are random, so only rosters of one cluster share any.

@@ -82,9 +82,10 @@ pub enum Error {
          track; the operation had no effect, and a retry may see an older value"
     )]
     SessionExpired,
-    /// A required peer is configured differently or belongs to another cluster.
+    /// A required peer is configured differently, belongs to another cluster, or runs a release that is too old.
     #[error(
-        "request rejected: this node and node {peer} disagree on `{field}`; check their configurations and storage"
+        "request rejected: this node and node {peer} disagree on `{field}`; {}",
+        remedy_for_mismatch(field)
     )]
     Mismatch {
         /// The peer.
@@ -107,18 +108,6 @@ pub enum Error {
         needed: usize,
         /// The difference between the clocks, at their last comparison.
         ahead: Duration,
-    },
-    /// The write needs a feature that a member lacks, or may lack. Nothing was sent.
-    #[error(
-        "request rejected: node {peer} is not known to support {feature}; upgrade all members to a release after 0.1.3, and \
-         start each of them once"
-    )]
-    #[non_exhaustive]
-    Unsupported {
-        /// A member that runs an older release, or has not answered since the upgrade or the bootstrap.
-        peer: NodeId,
-        /// The feature.
-        feature: &'static str,
     },
     /// A last-writer-wins write cannot exceed the stored timestamp, because the
     /// coordinator's clock is more than [`Config::drift_max`](crate::Config::drift_max) behind most members'
@@ -166,7 +155,6 @@ impl Error {
             | Self::Behind
             | Self::SessionExpired
             | Self::Mismatch { .. }
-            | Self::Unsupported { .. }
             | Self::WrongClock { .. }
             | Self::TooLate => Outcome::NotDone,
         }
@@ -174,6 +162,18 @@ impl Error {
 }
 
 quorate_core::impl_has_outcome!(Error, crate::types::operation::Conflict);
+
+/// The `field` of a mismatch with a peer whose release is too old.
+pub(crate) const OUTDATED: &str = "release";
+
+pub(crate) fn remedy_for_mismatch(field: &str) -> &'static str {
+    match field {
+        OUTDATED => {
+            "that node runs a release before 0.1.5, so upgrade all nodes to 0.1.5 first, and then to this release"
+        }
+        _ => "check their configurations and storage",
+    }
+}
 
 /// Why a replica rejected a request. The replica changed nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Error)]

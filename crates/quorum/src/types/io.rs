@@ -185,7 +185,7 @@ pub(crate) const STATE_DOTS: StateName = StateName(7);
 pub(crate) const STATE_FILLING: StateName = StateName(8);
 /// This store's recent process incarnations, and the peers' marks.
 pub(crate) const STATE_MARKS: StateName = StateName(9);
-/// Present, and empty, once all members were found to read self-describing values.
+/// Empty. After a rollback, it tells the previous release that all members read self-describing values.
 pub(crate) const STATE_ENCODING: StateName = StateName(10);
 /// The plan of the latest view that had one, after that view's epoch.
 pub(crate) const STATE_PLAN: StateName = StateName(11);
@@ -200,7 +200,7 @@ pub(crate) const STATE_LOST: StateName = StateName(17);
 /// One byte, which is 1 from when the node finds a cluster behind its seed until it is a member or is
 /// removed.
 pub(crate) const STATE_JOINING: StateName = StateName(18);
-/// Present once all members were known to read record format 2.
+/// Empty. After a rollback, it tells the previous release that all members read record format 2.
 pub(crate) const STATE_FEATURES: StateName = StateName(19);
 /// A list of 8-byte node IDs: the members whose sets, maps and counters a restored node has yet to merge.
 pub(crate) const STATE_UNMERGED: StateName = StateName(20);
@@ -284,10 +284,10 @@ pub enum Event {
         /// The peer.
         peer: NodeId,
         /// The [`Config`](crate::Config) field, or `"cluster"` if the peer's storage belongs to another
-        /// cluster. It is `"release"` if the peer has new storage and runs release 0.1.3 or older, which
-        /// cannot read this node's records.
+        /// cluster. It is `"release"` if the peer's release is too old to work with this one.
         field: &'static str,
-        /// Whether the two nodes refuse to work together. They do for `"cluster"`, `"view"` and `"strategy"`.
+        /// Whether the two nodes refuse to work together. They do for `"cluster"`, `"release"`, `"view"` and
+        /// `"strategy"`.
         is_rejected: bool,
     },
     /// This node's storage is an old copy or a replaced volume: a peer has seen a later state. The node

@@ -109,7 +109,8 @@ pub enum Body {
         /// The generation that the sender claims.
         generation: u32,
     },
-    /// Requests a page of the sender's keys for state transfer.
+    /// What a node on the previous release sends to a source of its state transfer that it has not met. It gets
+    /// no page: the sender pulls again after the handshake, and then names the records that it wants.
     Pull {
         /// The state transfer's ID.
         fill: u64,
@@ -119,19 +120,6 @@ pub enum Body {
         from: Bytes,
         /// The size limit in bytes. The first record is returned even if it is larger.
         bytes_max: u32,
-    },
-    /// A page of state transfer.
-    Pulled {
-        /// The state transfer's ID.
-        fill: u64,
-        /// The keyspace.
-        keyspace: KeyspaceId,
-        /// The requested first key.
-        from: Bytes,
-        /// Keys and records.
-        records: Vec<(Bytes, Bytes)>,
-        /// The start of the next page; `None` at the end of the keyspace.
-        next: Option<Bytes>,
     },
     /// Reports the sender's state transfer progress.
     Standing {
@@ -237,7 +225,7 @@ pub enum Answer {
     Later {
         /// The stored value's timestamp.
         stamp: HybridStamp,
-        /// A lower bound on how long the replica has held it. Only a coordinator of release 0.1.5 reads it.
+        /// A lower bound on how long the replica has held it. Only a coordinator on the previous release reads it.
         held: Duration,
     },
     /// For [`Ask::Write`] of a last-writer-wins value: the replica has yet to get back the records of a lost

@@ -104,8 +104,7 @@ pub struct Context {
     pub(crate) seen: Seen,
     /// The observed causal writes that may reappear under another dot.
     pub(crate) writes: Vec<u64>,
-    /// The time to live of the write. It is here because `Action` is a released type that cannot gain a
-    /// field. The box keeps the size of a context unchanged.
+    /// The time to live of the write. The box keeps the size of a context unchanged.
     pub(crate) ttl: Option<Box<Duration>>,
 }
 

@@ -3,6 +3,7 @@
 use quorate_core::{NodeId, Outcome};
 use quorate_storage::Key;
 
+use crate::types::error::remedy_for_mismatch;
 use crate::types::view::{Member, View, Zone};
 
 /// An operator's task, which [`Node::start_procedure`](crate::protocol::Node::start_procedure) runs to its
@@ -217,12 +218,10 @@ pub enum ProcedureError {
     /// The result would be no valid view, or would not fit the configuration.
     #[error("nothing was changed: {0}")]
     Invalid(&'static str),
-    /// A node runs release 0.1.0 or 0.1.1.
-    #[error("nothing was changed: node {0} runs an older release; upgrade it first")]
-    OlderRelease(NodeId),
-    /// A node is configured differently or belongs to another cluster.
+    /// A node is configured differently, belongs to another cluster, or runs a release that is too old.
     #[error(
-        "nothing was changed: this node and node {peer} disagree on `{field}`; check their configurations and storage"
+        "nothing was changed: this node and node {peer} disagree on `{field}`; {}",
+        remedy_for_mismatch(field)
     )]
     Mismatch {
         /// That node.

@@ -51,8 +51,6 @@ struct Cluster {
     leads: BTreeMap<u64, Duration>,
     /// The seconds by which each node's clock has been stepped, in addition to its lead.
     steps: BTreeMap<u64, Arc<AtomicI64>>,
-    /// Whether the nodes have the keyspaces of sets, maps and counters.
-    has_data_types: bool,
     has_sessions: bool,
 }
 
@@ -92,7 +90,6 @@ impl Cluster {
             stores: BTreeMap::new(),
             leads: BTreeMap::new(),
             steps: BTreeMap::new(),
-            has_data_types: true,
             has_sessions: true,
         }
     }
@@ -139,13 +136,11 @@ impl Cluster {
         config.start = start;
         config.tombstones_after = self.grace;
         config.hints.life = GRACE / 4;
-        if self.has_data_types {
-            config.keyspaces.extend([
-                (CARTS, Keyspace::SET),
-                (ORDERS, Keyspace::MAP),
-                (VIEWS, Keyspace::COUNTER),
-            ]);
-        }
+        config.keyspaces.extend([
+            (CARTS, Keyspace::SET),
+            (ORDERS, Keyspace::MAP),
+            (VIEWS, Keyspace::COUNTER),
+        ]);
         if self.has_sessions {
             config.keyspaces.insert(SESSIONS, Keyspace::LAST_WRITER);
         }

@@ -1,8 +1,7 @@
 use async_trait::async_trait;
 use bytes::Bytes;
-use quorate_quorum::error::{Error, StoreError};
-use quorate_quorum::protocol::{Ask, Body};
-use quorate_quorum::{Level, wire};
+use quorate_quorum::Level;
+use quorate_test_support::warnings::Warnings;
 use quorate_transport::error::RegisterError;
 use quorate_transport::memory::MemoryTransport;
 use quorate_transport::{CallError, Handler, Message, NodeIdentity, ProtocolId, Registration, SendError};
@@ -10,28 +9,32 @@ use quorate_transport::{CallError, Handler, Message, NodeIdentity, ProtocolId, R
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn new_features_wait_until_all_members_have_them_and_then_outlast_a_partition() {
-    let mut cluster = Cluster::stopped(3);
-    cluster.start(1, Start::Found).await;
-    cluster.start(2, Start::Found).await;
-    let mut config = cluster.config(3, Start::Found);
-    config.keyspaces.retain(|id, _| ![CARTS, ORDERS, VIEWS].contains(id));
-    cluster.start_on(Arc::new(Older(cluster.network.join(NodeId::new(3)))), config).await;
-    cluster.ready().await;
+async fn an_outdated_member_is_rejected_until_it_is_upgraded() {
+    let log = Warnings::capture();
+    let mut cluster = Cluster::new(3).await;
+    cluster.stop(3).await;
+    start_outdated(&mut cluster, 3).await;
+    tokio::time::sleep(10 * SECOND).await;
+    assert_eq!(cluster.store(1).progress().mismatches, [(NodeId::new(3), "release")]);
+    assert!(log.contains(&format!("rejected node 3: {STEP}")));
 
-    cluster.sessions(1).at(Level::ALL).put("ada", "value").await.unwrap();
+    let error = cluster.sessions(1).at(Level::ALL).put("ada", "value").await.unwrap_err();
+    assert!(error.to_string().ends_with(STEP), "{error}");
+    assert!(cluster.sessions(3).put("ada", "value").await.is_err());
     let views = cluster.store(1).counter(VIEWS).unwrap();
-    for result in
-        [cluster.sessions(1).put_with_ttl("ada", "", SECOND).await, views.increment("home", 1).await]
-    {
-        let Err(StoreError::Failed(Error::Unsupported { peer, .. })) = result else { panic!("{result:?}") };
-        assert_eq!(peer, NodeId::new(3));
-    }
+    views.increment("home", 1).await.unwrap();
 
     cluster.restart(3).await;
-    views.increment("home", 1).await.unwrap();
-    cluster.network.isolate(NodeId::new(3));
-    cluster.restart(1).await;
+    assert_eq!(views.at(Level::ALL).get("home").await, Ok(1));
+    // The progress is published every 100 ms.
+    tokio::time::sleep(SECOND).await;
+    assert_eq!(cluster.store(1).progress().mismatches, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_counter_needs_no_handshake_after_a_restart_in_a_partition() {
+    let mut cluster = Cluster::new(3).await;
+    cluster.store(1).counter(VIEWS).unwrap().increment("home", 1).await.unwrap();
     cluster.network.isolate(NodeId::new(1));
     cluster.restart(1).await;
     let views = cluster.store(1).counter(VIEWS).unwrap().at(Level::ONE);
@@ -40,23 +43,21 @@ async fn new_features_wait_until_all_members_have_them_and_then_outlast_a_partit
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_release_joins_only_until_a_new_record_exists() {
+async fn a_value_has_a_time_to_live_while_a_member_has_never_answered() {
     let mut cluster = Cluster::stopped(3);
-    cluster.has_data_types = false;
-    for node in 1..=3 {
-        cluster.start(node, Start::Found).await;
-    }
-    cluster.ready().await;
-    start_older(&mut cluster, 4).await;
-    cluster.store(1).add_node(4).await.unwrap();
-    cluster.store(1).remove_node(4).await.unwrap();
-    cluster.stop(4).await;
+    cluster.start(1, Start::Found).await;
+    cluster.start(2, Start::Found).await;
+    tokio::time::sleep(10 * SECOND).await;
+    cluster.sessions(1).put_with_ttl("ada", "", SECOND).await.unwrap();
+}
 
-    cluster.sessions(1).put_with_ttl("ada", "value", 3600 * SECOND).await.unwrap();
-    start_older(&mut cluster, 5).await;
+#[tokio::test(start_paused = true)]
+async fn an_outdated_node_is_not_added() {
+    let mut cluster = Cluster::new(3).await;
+    start_outdated(&mut cluster, 5).await;
     assert!(cluster.store(5).add_node(5).await.is_err());
     let error = cluster.store(1).add_node(5).await.unwrap_err();
-    assert!(error.to_string().contains("disagree on `release`"), "{error}");
+    assert!(error.to_string().ends_with(STEP), "{error}");
     assert_eq!(cluster.store(1).view().nodes().len(), 3);
 
     cluster.stop(5).await;
@@ -64,17 +65,19 @@ async fn an_older_release_joins_only_until_a_new_record_exists() {
     cluster.store(5).add_node(5).await.unwrap();
 }
 
-/// Starts a node that is not in the view.
-async fn start_older(cluster: &mut Cluster, node: u64) {
-    let transport = Arc::new(Older(cluster.network.join(NodeId::new(node))));
+const STEP: &str =
+    "that node runs a release before 0.1.5, so upgrade all nodes to 0.1.5 first, and then to this release";
+
+async fn start_outdated(cluster: &mut Cluster, node: u64) {
+    let transport = Arc::new(Outdated(cluster.network.join(NodeId::new(node))));
     cluster.start_on(transport, cluster.config(node, Start::Join)).await;
 }
 
-/// Ends each hello where release 0.1.3 does.
-struct Older(MemoryTransport);
+/// Ends each hello before its support for record format 2.
+struct Outdated(MemoryTransport);
 
 #[async_trait]
-impl Transport for Older {
+impl Transport for Outdated {
     fn wrapped(&self) -> Option<&dyn Transport> {
         Some(&self.0)
     }
@@ -84,15 +87,15 @@ impl Transport for Older {
     }
 
     fn try_send(&self, to: NodeId, mut message: Message) -> Result<(), SendError> {
-        let mut decoded = wire::decode(message.body.to_bytes()).unwrap();
-        if let Body::Request { call, ask: Ask::Write { record }, .. } = &mut decoded.body {
-            let is_hello = call.attempt == u32::MAX && record[0] == 1;
-            if is_hello {
-                // The byte of support, and an empty list of keyspaces.
-                record.truncate(record.len() - 5);
-            }
+        let mut bytes = message.body.to_bytes().to_vec();
+        // A request with the reserved call ID, whose record begins at byte 68 and is a hello.
+        if bytes[1] == 1 && bytes[50..54] == [0xff; 4] && bytes[68] == 1 {
+            // The byte of support, and the list of three keyspaces with a data type.
+            bytes.truncate(bytes.len() - (1 + 4 + 3 * 13));
+            let length = bytes.len() as u32 - 68;
+            bytes[64..68].copy_from_slice(&length.to_le_bytes());
         }
-        message.body = wire::encode_whole(&decoded).into();
+        message.body = Bytes::from(bytes).into();
         self.0.try_send(to, message)
     }
 

@@ -238,37 +238,6 @@ fn a_view_that_shares_no_owners_with_the_last_one_is_refused() {
 }
 
 #[test]
-fn state_transfer_sends_only_durable_records() {
-    let mut cluster = SansIoCluster::new(3, 1, plain);
-    cluster.run_for(Duration::from_secs(1));
-    let key = key(CAUSAL, "k");
-    let status = |cluster: &SansIoCluster, node| {
-        cluster.hosts[&NodeId::new(node)].node.as_ref().expect("it is up").status()
-    };
-    cluster.submit(1, &key, put("v", Level::ONE), None);
-    assert!(cluster.record(1, &key).is_some(), "written, and not durable");
-    let body = Body::Pull { fill: 9, keyspace: CAUSAL, from: Bytes::new(), bytes_max: 4096 };
-    let (store, epoch) = (status(&cluster, 2).store, status(&cluster, 1).epoch);
-    cluster.input(
-        NodeId::new(1),
-        Input::Message { from: NodeId::new(2), message: Message { store, epoch, body } },
-    );
-    let is_sent = |cluster: &SansIoCluster| {
-        cluster.mail.iter().any(|(_, _, bytes)| {
-            let body = wire::decode(bytes.clone()).expect("what was sent").body;
-            matches!(&body, Body::Pulled { records, .. } if !records.is_empty())
-        })
-    };
-    assert!(!is_sent(&cluster), "a dot that a crash would lose");
-    let mut steps = 0;
-    while !is_sent(&cluster) {
-        cluster.step();
-        steps += 1;
-        assert!(steps < 1000, "it goes out once it is durable");
-    }
-}
-
-#[test]
 fn two_nodes_that_have_lost_their_storage_wait_until_the_loss_is_accepted() {
     let mut cluster = SansIoCluster::new(3, 4, plain);
     let key = key(LATEST, "k");

@@ -109,7 +109,7 @@ impl Autopilot {
         let is_poll_due = self.poll_at <= cx.now;
         if is_poll_due {
             self.poll_at = cx.now + POLL_INTERVAL;
-            for peer in cx.peers().into_iter().filter(|peer| !peers.is_older(*peer)) {
+            for peer in cx.peers() {
                 cx.send_control(peer, Control::Poll { token: AUTOMATIC, repairs: false });
             }
         }

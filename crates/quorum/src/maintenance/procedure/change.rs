@@ -84,12 +84,10 @@ impl Run {
             };
         }
         let absent = self.absent(cx, peers, value.view.next.as_deref().map_or(Vec::new(), nodes))?;
-        let older = cx.view.members.iter().find(|member| peers.is_older(member.node));
-        match older.filter(|member| !self.has_acted && !change.lost.contains(&member.node)) {
-            _ if !absent.is_empty() => Ok(Step::Wait(Phase::Connecting, absent)),
-            Some(member) => Err(ProcedureError::OlderRelease(member.node)),
-            None => Ok(self.propose(cx, peers, membership, value)),
+        if !absent.is_empty() {
+            return Ok(Step::Wait(Phase::Connecting, absent));
         }
+        Ok(self.propose(cx, peers, membership, value))
     }
 
     /// A node to remove that is not known to have been a member. The roster keeps the stores of former

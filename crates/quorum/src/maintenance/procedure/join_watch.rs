@@ -69,7 +69,7 @@ impl JoinWatch {
         // The members are polled only while a joining node is silent.
         let is_any_silent = self.missed.keys().any(|node| !answered.contains(node));
         let polled = if is_any_silent { cx.view.nodes() } else { self.missed.keys().copied().collect() };
-        for node in polled.into_iter().filter(|node| !peers.is_older(*node)) {
+        for node in polled {
             cx.send_control(node, Control::Poll { token: AUTOMATIC, repairs: false });
         }
     }

@@ -13,7 +13,7 @@ use super::{Mode, register};
 use crate::replication::context::{Asker, Ctx, Role};
 use crate::replication::peers::Peers;
 use crate::replication::replica::Job;
-use crate::types::envelope::exchange::{Page, Pull, Scope};
+use crate::types::envelope::exchange::{Exchange, Page, Pull, Scope};
 use crate::types::view::Zone;
 
 #[derive(Clone, Debug)]
@@ -178,9 +178,7 @@ impl Transfer {
         if silent.is_some() {
             register(cx);
         }
-        let scope = if node != cx.config.node && !peers.exchanges_digests(node) {
-            Scope::Legacy
-        } else if cursor.lacking.is_empty() {
+        let scope = if cursor.lacking.is_empty() {
             let holders = self.sources.iter().filter(|(_, it)| it.is_ahead_of(cursor)).map(|(node, _)| *node);
             let holders = holders.chain(cx.standing.is_caught_up.then_some(cx.config.node)).collect();
             // After an accepted loss, a replica that stays may be among the few that lack a write.
@@ -193,7 +191,7 @@ impl Transfer {
         if let Some(from) = cursor.position(cx) {
             cx.send(
                 node,
-                Pull { fill: self.id, from, bytes_max: cx.config.fill_bytes_max, scope },
+                Exchange::Pull(Pull { fill: self.id, from, bytes_max: cx.config.fill_bytes_max, scope }),
                 Urgency::Bulk,
             );
         }

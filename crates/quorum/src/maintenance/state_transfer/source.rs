@@ -2,7 +2,7 @@
 //!
 //! A node pulls only the keyspaces that it knows. If it lacked one, it would report that it has caught up,
 //! and the former replicas would delete that keyspace's records. The source therefore first checks the
-//! receiver's keyspaces, with one digest request each, which all versions answer.
+//! receiver's keyspaces, with one digest request each.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,7 +76,7 @@ impl TransferSource {
             return;
         }
         if cx.view.member(to).and(cx.roster.known(to)).is_none() {
-            return cx.refuse(to, "state transfer to a non-member; add nodes with a joint view");
+            return cx.refuse(to, "state transfer to a non-member; add nodes with `add_node`");
         }
         if !cx.config.keyspaces.contains_key(&pull.from.keyspace) {
             return cx.refuse(to, MISMATCH);
@@ -106,7 +106,6 @@ impl TransferSource {
             let owners = cx.owners(&key);
             self.targets.note(&owners);
             let (is_wanted, holders) = match &scope {
-                Scope::Legacy => (true, &[][..]),
                 Scope::Range { is_change, holders } => (!is_change || gains(&owners, to), &holders[..]),
                 Scope::Keys(keys) => (keys.binary_search(&key.bytes).is_ok(), &[][..]),
             };
@@ -123,11 +122,6 @@ impl TransferSource {
                 Ok(_) => records.push((key.bytes, record)),
                 Err(_) => {
                     repair.report(cx, &key);
-                    // An older joining node cannot be told, and may skip the other copy's holder. It waits
-                    // for the repair.
-                    if scope == Scope::Legacy && !owners.has_current(to) {
-                        return;
-                    }
                     damaged.push(key.bytes);
                 }
             }
@@ -137,10 +131,6 @@ impl TransferSource {
         // If an earlier pass has shown that the receiver gains no key here, the keyspace ends with this page.
         let next = if is_change && !self.targets.may_gain(to, from.keyspace) { None } else { next };
         // The scan sees writes that are not durable yet. After a crash, this node would reuse their dots.
-        if scope == Scope::Legacy {
-            let page = Body::Pulled { fill, keyspace: from.keyspace, from: from.bytes, records, next };
-            return cx.send_when_durable(sequence, to, page);
-        }
         cx.send_when_durable(
             sequence,
             to,

@@ -12,7 +12,6 @@ use quorate_storage::Key;
 use quorate_storage::io::Urgency;
 
 use crate::replication::context::Ctx;
-use crate::replication::peers::Peers;
 use crate::types::envelope::exchange::Exchange;
 use crate::types::error::Refusal;
 use crate::types::keyspace::Manner;
@@ -55,7 +54,7 @@ impl Handover {
     }
 
     /// Offers or sends the records that are still recent. Drops the others and returns their keys.
-    pub(super) fn resend(&mut self, cx: &mut Ctx, peers: &Peers) -> Vec<Key> {
+    pub(super) fn resend(&mut self, cx: &mut Ctx) -> Vec<Key> {
         // A change that removes dead replicas waits for this scan. The records stay for the scan at the end
         // of the change.
         let joins = cx.view.next.iter().flatten().any(|member| member.node == cx.config.node);
@@ -79,7 +78,7 @@ impl Handover {
             // may be down.
             let owners = cx.owners(key);
             for node in owners.all().iter().map(|owner| owner.node).filter(|node| !confirmed.contains(node)) {
-                if owners.has_current(node) && peers.exchanges_digests(node) {
+                if owners.has_current(node) {
                     offers.entry(node).or_default().push((key.clone(), digest(Some(&stored.record))));
                 } else {
                     let ask = Ask::Write { record: stored.record.clone() };

@@ -1,8 +1,9 @@
 //! Decodes a node's metadata entries, and checks a configuration against them.
 //!
-//! In format 2, all entries have the storage trailer, and those in [`OPTIONAL`] may be missing. Each start
-//! rewrites the others in one batch, which also migrates format 1. Format 1 has no trailers and no marks
-//! entry.
+//! Each entry has a checksum. Those in [`OPTIONAL`] may be missing, and each start rewrites the others in one
+//! batch.
+
+use std::borrow::Cow;
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, StoreId};
@@ -13,6 +14,7 @@ use quorate_storage::internal::wire::Reader;
 use quorate_storage::internal::{restored, retired};
 use quorate_storage::{Recovered, StateName};
 
+use super::upgrade;
 use crate::maintenance::state_transfer::{Checkpoint, Lost};
 use crate::replication::context::metadata::{Standing, Views};
 use crate::replication::peers::{Marks, origin};
@@ -40,8 +42,6 @@ pub(super) struct States {
     pub(super) roster: Option<Roster>,
     pub(super) checkpoint: Option<Checkpoint>,
     pub(super) marks: Option<Marks>,
-    pub(super) has_switched: bool,
-    pub(super) has_features: bool,
     plan: Option<(u64, Plan)>,
     pub(super) votes: Votes,
     pub(super) losses: Losses,
@@ -124,8 +124,7 @@ impl States {
             (Some(roster), ..) => {
                 roster.stores.values().any(|known| known.1 == store) && !roster.has(config.node, store)
             }
-            // In format 1, a node that never had a peer has stored no roster.
-            (None, Some(view), Some(standing)) => standing.is_caught_up && !view.is_member(config.node),
+            (None, Some(view), Some(standing)) => upgrade::is_of_other_node(config.node, view, standing),
             _ => false,
         };
         if is_foreign {
@@ -158,13 +157,13 @@ impl States {
         let entries = Entries::new(recovered);
         let number = |name| entries.read(name, Reader::u64).map(Option::unwrap_or_default);
         let dots = |reader: &mut Reader| {
-            Ok(DotsEntry {
-                incarnation: reader.u32()?,
-                purged_dots: reader.u64()?,
-                batches: if entries.is_format_2 { reader.u64()? } else { 0 },
-            })
+            Ok(DotsEntry { incarnation: reader.u32()?, purged_dots: reader.u64()?, batches: reader.u64()? })
         };
         let nodes = |reader: &mut Reader| reader.list(|reader| reader.u64().map(NodeId::new));
+        // These have no value, but damage to them is damage to the disk.
+        for name in [STATE_ENCODING, STATE_FEATURES] {
+            entries.read(name, |_| Ok(()))?;
+        }
         Ok(Self {
             standing: entries.read(STATE_STANDING, Standing::decode)?,
             reservations: Reservations { ordinals: number(STATE_ORDINALS)?, clock: number(STATE_CLOCK)? },
@@ -176,8 +175,6 @@ impl States {
             roster: entries.read(STATE_ROSTER, read_roster)?,
             checkpoint: entries.read(STATE_FILLING, Checkpoint::decode)?,
             marks: entries.read(STATE_MARKS, Marks::decode)?,
-            has_features: entries.read(STATE_FEATURES, |_| Ok(()))?.is_some(),
-            has_switched: entries.read(STATE_ENCODING, |_| Ok(()))?.is_some(),
             plan: entries.read(STATE_PLAN, |reader| Ok((reader.u64()?, Plan::decode(reader)?)))?,
             votes: entries.read(STATE_VOTES, Votes::decode)?.unwrap_or_default(),
             losses: entries.read(STATE_LOSSES, Losses::decode)?.unwrap_or_default(),
@@ -192,13 +189,15 @@ impl States {
 }
 
 struct Entries<'a> {
-    states: &'a [(StateName, Bytes)],
-    is_format_2: bool,
+    states: Cow<'a, [(StateName, Bytes)]>,
+    /// Whether a start has stored its first batch, which has each required entry.
+    is_complete: bool,
 }
 
 impl<'a> Entries<'a> {
-    fn new(Recovered { states, .. }: &'a Recovered) -> Self {
-        Self { states, is_format_2: states.iter().any(|(name, _)| *name == STATE_MARKS) }
+    fn new(recovered: &'a Recovered) -> Self {
+        let states = upgrade::to_current_format(&recovered.states);
+        Self { is_complete: states.iter().any(|(name, _)| *name == STATE_MARKS), states }
     }
 
     fn read<T>(
@@ -207,11 +206,10 @@ impl<'a> Entries<'a> {
         read: impl FnOnce(&mut Reader) -> Result<T, WireError>,
     ) -> Result<Option<T>, WireError> {
         let value = match self.states.iter().find(|(other, _)| *other == name) {
-            None if self.is_format_2 && !OPTIONAL.contains(&name) => {
+            None if self.is_complete && !OPTIONAL.contains(&name) => {
                 return Err(WireError::Short);
             }
             None => return Ok(None),
-            Some((_, value)) if !self.is_format_2 => value.clone(),
             Some((_, value)) => Location::from(name).verify(value).ok_or(WireError::Field("checksum"))?,
         };
         let mut reader = Reader::new(value);

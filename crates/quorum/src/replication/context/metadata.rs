@@ -86,9 +86,6 @@ impl Views {
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
         let current = read_view(reader)?;
-        if reader.is_empty() {
-            return Ok(Self { current, pending: None, layout: Vec::new() });
-        }
         Ok(Self { current, pending: reader.optional(read_view)?, layout: reader.list(Entry::decode)? })
     }
 }

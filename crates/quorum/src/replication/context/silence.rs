@@ -32,7 +32,7 @@ impl Ctx {
         self.unconfirmed.contains(&peer) && self.silence(peer) >= UNREACHABLE_AFTER
     }
 
-    /// Sends a question that a running peer of any release answers without its storage. It starts a handshake
+    /// Sends a question that a running peer answers without its storage. It starts a handshake
     /// if there was none.
     pub(crate) fn probe(&mut self, peer: NodeId) {
         self.send(peer, Body::Standing { filled: 0, asks: true }, Urgency::Normal);

@@ -76,7 +76,7 @@ impl Coordinator {
         if self.len() >= limit {
             return Err(Error::Overloaded { limit });
         }
-        let manner = check_request(cx, peers, &key, &action, session.is_some())?;
+        let manner = check_request(cx, &key, &action, session.is_some())?;
         let (mut level, sloppy) = match &action {
             Action::Read { level } | Action::Put { level, .. } => (*level, None),
             Action::PutSloppy { sloppy, .. } => (Level::AtLeast(sloppy.nodes.max(1)), Some(*sloppy)),
@@ -85,7 +85,6 @@ impl Coordinator {
         let owners = cx.owners(&key);
         if let Some(token) = &mut session {
             self.settle_session(cx, token);
-            self.tokens_have_epochs = peers.all_are_upgraded(cx);
             if let Action::Read { .. } = action {
                 level = session_level(cx, token, &key, level, &owners);
             }
@@ -209,15 +208,9 @@ impl Pending {
     }
 }
 
-/// Checks that the keyspace and all members support an action of this size. Returns the keyspace's
+/// Checks that the keyspace supports an action of this size. Returns the keyspace's
 /// consistency mode.
-fn check_request(
-    cx: &mut Ctx,
-    peers: &mut Peers,
-    key: &Key,
-    action: &Action,
-    has_session: bool,
-) -> Result<Manner, Error> {
+fn check_request(cx: &Ctx, key: &Key, action: &Action, has_session: bool) -> Result<Manner, Error> {
     let invalid = |field, reason| Err(Error::Invalid { field, reason });
     if key.bytes.len() > Key::BYTES_MAX {
         return invalid("key", "exceeds 4,096 bytes");
@@ -230,11 +223,7 @@ fn check_request(
     if !is_supported(action, manner) {
         return invalid("action", "not supported by the keyspace's consistency mode");
     }
-    if let Some(feature) = new_feature(action, kind, has_session)? {
-        if let Some(peer) = peers.member_without_features(cx) {
-            return Err(Error::Unsupported { peer, feature });
-        }
-    }
+    check_data_type_and_ttl(action, kind, has_session)?;
     if let Some(value) = value(action) {
         check_size(cx, value, kind)?;
     }
@@ -301,9 +290,7 @@ fn at_least(level: Level, floor: Floor, majority: u8) -> Level {
     }
 }
 
-/// Validates the use of a data type or a time to live. Names the feature if the action writes a record that
-/// needs it.
-fn new_feature(action: &Action, kind: Kind, has_session: bool) -> Result<Option<&'static str>, Error> {
+fn check_data_type_and_ttl(action: &Action, kind: Kind, has_session: bool) -> Result<(), Error> {
     let invalid = |field, reason| Err(Error::Invalid { field, reason });
     let ttl = match action {
         Action::Put { context, .. } | Action::PutSloppy { context, .. } => context.ttl.as_deref(),
@@ -316,14 +303,14 @@ fn new_feature(action: &Action, kind: Kind, has_session: bool) -> Result<Option<
         if !TTL_RANGE.contains(ttl) {
             return invalid("ttl", "must be between a millisecond and 100 years");
         }
-        return Ok(Some("a time to live"));
+        return Ok(());
     }
-    let Kind::Crdt(data_type) = kind else { return Ok(None) };
+    let Kind::Crdt(data_type) = kind else { return Ok(()) };
     let is_update = |value: &Bytes| Update::decode(value.clone()).is_ok_and(|it| it.data_type == data_type);
     match action {
         _ if has_session => invalid("session", "sets, maps and counters have no sessions"),
-        Action::Read { .. } => Ok(None),
-        Action::Put { value: Some(value), .. } if is_update(value) => Ok(Some("sets, maps and counters")),
+        Action::Read { .. } => Ok(()),
+        Action::Put { value: Some(value), .. } if is_update(value) => Ok(()),
         _ => invalid("action", "not an `Update` of the keyspace's data type"),
     }
 }

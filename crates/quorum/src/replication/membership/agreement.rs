@@ -108,7 +108,7 @@ impl Agreement {
             return;
         }
         if let Some(round) = &mut self.round {
-            round.send(cx, peers);
+            round.send(cx);
         }
     }
 
@@ -187,7 +187,7 @@ impl Agreement {
         round.is_accepting = true;
         round.voters = BTreeMap::new();
         round.sent = 0;
-        round.send(cx, peers);
+        round.send(cx);
         self.round = Some(round);
         true
     }
@@ -240,7 +240,6 @@ impl Agreement {
             return;
         }
         if self.is_unsettled(cx)
-            && !peers.has_older_member(cx)
             && self.round.as_ref().is_none_or(|round| {
                 round.epoch != cx.epoch || self.propose_at + cx.config.resend_after.saturating_mul(2) < cx.now
             })
@@ -299,10 +298,10 @@ impl Round {
                 && self.missing(cx).all(|node| forsaken.contains(&node) || is_empty(node)))
     }
 
-    fn send(&mut self, cx: &mut Ctx, peers: &Peers) {
+    fn send(&mut self, cx: &mut Ctx) {
         self.sent = self.sent.saturating_add(1);
         let value = if self.is_accepting { Some(self.value.clone()) } else { None };
-        for node in self.missing(cx).filter(|node| !peers.is_older(*node)).collect::<Vec<_>>() {
+        for node in self.missing(cx).collect::<Vec<_>>() {
             cx.send_control(node, Control::Propose { ballot: self.ballot, value: value.clone() });
         }
     }

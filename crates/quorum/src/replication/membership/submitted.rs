@@ -127,17 +127,11 @@ impl Membership {
             // disk.
             let spare = view.members.len().min(view.replicas.into()).saturating_sub(1) / 2;
             let is_ready = lagging.len() <= spare && lagging.iter().all(|node| peers.is_ahead(cx, *node));
-            // Release 0.1.0 transfers state even for a change that keeps the members, and needs the joint
-            // view for that.
-            let completes = relation == Relation::Completes
-                || (cx.view.next.as_ref() == Some(&view.members) && peers.has_older_member(cx));
             match relation {
                 Relation::Begins => return Some(view.clone()),
-                _ if completes && !is_ready => super::ask_standing(cx, lagging),
+                Relation::Completes if !is_ready => super::ask_standing(cx, lagging),
                 // The members answer with their view if it is later.
                 Relation::Distant => super::ask_standing(cx, view.nodes()),
-                // Releases up to 0.1.1 do not vote.
-                _ if peers.has_older_member(cx) => return Some(view.clone()),
                 _ => self.agreement.propose(cx, peers, view.clone().into()),
             }
             if relation != Relation::Distant {

@@ -135,8 +135,8 @@ impl Peers {
             let measurement = self.drift.behind.get(peer);
             let delay = measurement.map_or(Duration::ZERO, |it| it.round_trip.min(ANSWER_WAIT));
             match cx.clock_lead(*peer) {
-                None if self.state(*peer) == State::Unknown => {}
-                // Release 0.1.0 reports no clock.
+                None if !matches!(self.state(*peer), State::Verified(_)) => {}
+                // The peer had yet to read its clock when it answered.
                 None => agreeing += 1,
                 Some(lead) if lead <= cx.config.drift_max + delay => agreeing += 1,
                 // A silent peer counts too, so a clock that jumps during a partition stays unconfirmed.

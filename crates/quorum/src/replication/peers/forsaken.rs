@@ -3,9 +3,8 @@
 
 use quorate_core::NodeId;
 
-use super::{Peers, State};
+use super::Peers;
 use crate::replication::context::Ctx;
-use crate::types::envelope::Hello;
 
 impl Peers {
     pub(crate) fn forsake(&mut self, cx: &mut Ctx, peer: NodeId) {
@@ -40,19 +39,10 @@ impl Peers {
         }
     }
 
-    /// Forgets a peer on an older release, which serves no incomplete records, once it has nothing left to
-    /// erase.
-    pub(crate) fn clear_forsaken(&mut self, cx: &mut Ctx, peer: NodeId, hello: &Hello) {
-        if hello.answers == Some(cx.boot) && hello.is_refilling && self.is_older(peer) {
-            self.forget_forsaken(cx, |_, other| other == peer);
-        }
-    }
-
     /// Whether a forsaken peer must wait for its state transfer. It is sent a hello, which tells it to keep
     /// its records.
     pub(crate) fn must_keep(&mut self, cx: &mut Ctx, peer: NodeId) -> bool {
-        let must_keep =
-            self.is_forsaken(peer) && !self.is_forsaken_by(peer) && self.state(peer) != State::Legacy;
+        let must_keep = self.is_forsaken(peer) && !self.is_forsaken_by(peer);
         if must_keep {
             self.greet(cx, peer);
         }

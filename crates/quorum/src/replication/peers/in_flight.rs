@@ -52,12 +52,6 @@ impl Transfer {
             {
                 call.hash(&mut hasher);
             }
-            Body::Pulled { fill, keyspace, from, records, .. }
-                if records.iter().map(|(key, record)| key.len() + record.len()).sum::<usize>()
-                    >= LARGE_BYTES =>
-            {
-                (fill, keyspace, from).hash(&mut hasher);
-            }
             _ => return None,
         }
         Some(Self { id: hasher.finish(), urgency })

@@ -117,13 +117,9 @@ impl Peers {
     /// Prepares for sending a message. Returns `false` if it is large and a copy is still in flight.
     pub(super) fn before_send(&mut self, cx: &mut Ctx, to: NodeId, transfer: Option<Transfer>) -> bool {
         let link = self.links.entry(to).or_default();
-        match link.state {
-            State::Verified(_) => {}
-            State::Legacy => return true,
-            State::Unknown | State::Rejected => {
-                self.greet(cx, to);
-                return true;
-            }
+        if !matches!(link.state, State::Verified(_)) {
+            self.greet(cx, to);
+            return true;
         }
         let is_news = self.marks.durable.is_some_and(|mark| mark.counter > link.sent);
         let is_new = transfer.is_none_or(|transfer| link.in_flight.add(transfer, cx.now));
@@ -215,10 +211,7 @@ impl Peers {
     fn announce(&mut self, cx: &mut Ctx) {
         let counter = self.marks.durable.map_or(0, |mark| mark.counter);
         let mut lacking = cx.peers();
-        lacking.retain(|peer| {
-            let link = self.links.get(peer);
-            link.is_none_or(|link| link.state != State::Legacy && link.acknowledged < counter)
-        });
+        lacking.retain(|peer| self.links.get(peer).is_none_or(|link| link.acknowledged < counter));
         self.marks.announcements = (self.marks.announcements + 1).min(DOUBLINGS_MAX);
         let again = cx.now + mark_delay(cx) * (1 << self.marks.announcements);
         self.marks.announce_at = (!lacking.is_empty()).then_some(again);

@@ -20,7 +20,7 @@ pub(crate) struct Ticket {
 impl Ticket {
     pub(crate) const BYTES: usize = 16;
 
-    /// The released `Answer` has no room for a ticket, so it travels as a tag. Only a keyspace with a data
+    /// The wire format has no answer for a ticket, so it travels as a tag. Only a keyspace with a data
     /// type has tickets.
     pub(crate) fn to_answer(self) -> Answer {
         let store = StoreId::new(MARK << 64 | u128::from(self.boot.get()));

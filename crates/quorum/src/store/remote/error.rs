@@ -23,8 +23,7 @@ pub enum ClientError {
         /// The access level that the operation needs.
         needed: Access,
     },
-    /// The node has rejected the operation, for example because it lacks the keyspace or a member runs an
-    /// older release.
+    /// The node has rejected the operation, for example because it lacks the keyspace.
     #[error("node {node}: {reason}")]
     #[non_exhaustive]
     Rejected {

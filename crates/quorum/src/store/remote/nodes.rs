@@ -277,8 +277,7 @@ impl From<AddressError> for Failure {
     }
 }
 
-const NO_STORE: &str =
-    "it serves no clients; it has not started its leaderless store, or runs release 0.1.3 or older";
+const NO_STORE: &str = "it serves no clients; it has not started its leaderless store";
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a client sends to a node after the node has answered its probe. A draining node relies on it, so
 /// it must not grow.

@@ -164,7 +164,6 @@ impl Builder {
         let catalog = Catalog::read(&metadata);
         let boot = BootId::new(random()?);
         let mut core = Node::new(self.config.clone(), metadata, boot, random()?, Time::ZERO)?;
-        core.store_switches();
         self.join(&mut core, &found);
         core.store_catalog(&catalog);
         let Addresses(addresses) = core.addresses();

@@ -1,9 +1,8 @@
-//! Converts between an [`Envelope`] and the [`Message`] of wire format 1, which all releases decode.
+//! Converts between an [`Envelope`] and the [`Message`] of the wire format.
 //!
-//! That format has no room for further payloads. They travel as a plain write to a consensus key, with an
-//! operation number that no coordinator uses. Release 0.1.0 rejects that write, which identifies its version.
-//! The record is a kind byte and little-endian fields. Later versions may append fields, and a hello's length
-//! shows its [`Version`].
+//! That format has no kinds for the other payloads. They travel as a plain write to a consensus key, with a
+//! call ID that no coordinator uses. The record is a kind byte and little-endian fields, to which a later
+//! version may append.
 
 #[cfg(test)]
 pub(crate) mod frozen;
@@ -18,7 +17,7 @@ use quorate_storage::{Key, KeyspaceId};
 use super::addresses::Addresses;
 use super::control::Control;
 use super::exchange::Exchange;
-use super::{Envelope, Hello, List, Listed, Mark, Payload, Ping, Provenance, Support, Version};
+use super::{Envelope, Hello, List, Listed, Mark, Payload, Ping};
 use crate::types::error::Refusal;
 use crate::types::keyspace::{Kind, Manner};
 use crate::types::layout::Entry;
@@ -40,7 +39,7 @@ pub(crate) fn decode(Message { store, epoch, body }: Message) -> Result<Envelope
         Body::Request { call: CALL, ask: Ask::Write { record }, .. } => {
             read_extension(&mut Reader::new(record))?
         }
-        Body::Reply { call: CALL, .. } => Payload::Unsupported,
+        Body::Reply { call: CALL, .. } => Payload::Outdated,
         body => Payload::Base(body),
     };
     Ok(Envelope { store, epoch, payload })
@@ -50,7 +49,7 @@ fn encode_payload(payload: &Payload) -> Body {
     let mut out = BytesMut::with_capacity(64);
     match payload {
         Payload::Base(body) => return body.clone(),
-        Payload::Unsupported => {
+        Payload::Outdated => {
             return Body::Reply { call: CALL, answer: Answer::Refused(Refusal::Keyspace) };
         }
         Payload::Hello(hello) => {
@@ -91,7 +90,7 @@ fn encode_payload(payload: &Payload) -> Body {
 
 fn read_extension(reader: &mut Reader) -> Result<Payload, WireError> {
     Ok(match reader.u8()? {
-        HELLO => Payload::Hello(Box::new(read_hello(reader)?)),
+        HELLO => read_hello(reader)?.map_or(Payload::Outdated, |hello| Payload::Hello(Box::new(hello))),
         kind @ (PING | PONG) => {
             let boot = BootId::new(reader.u64()?);
             let sequence = reader.u64()?;
@@ -127,25 +126,17 @@ fn put_hello(hello: &Hello, out: &mut BytesMut) {
     put_optional(out, hello.secret, |secret, out| out.put_u16_le(secret));
     out.put_u64_le(hello.grace);
     put_list(out, &hello.stores, |store, out| out.put_u64_le(*store));
-    // Release 0.1.3 cannot decode a keyspace with a data type, so those come last, where it does not read.
     let (plain, with_data_type): (Vec<&Entry>, Vec<&Entry>) =
         hello.keyspaces.iter().partition(|entry| matches!(entry.kind, Kind::Plain(_)));
     put_list(out, plain, Entry::encode);
-    out.put_u8(hello.support as u8);
-    if let Some(provenance) = hello.version.provenance() {
-        out.put_slice(&[provenance.has_plan.into(), provenance.is_configured.into()]);
-        hello.addresses.encode(out);
-    }
-    if let Version::V4(_) = hello.version {
-        out.put_u8(4);
-        if hello.features != Support::Lacking {
-            out.put_u8(hello.features as u8);
-            put_list(out, with_data_type, Entry::encode);
-        }
-    }
+    out.put_slice(&[ALL_SUPPORT, hello.has_plan.into(), hello.is_configured.into()]);
+    hello.addresses.encode(out);
+    out.put_slice(&[HELLO_VERSION, ALL_SUPPORT]);
+    put_list(out, with_data_type, Entry::encode);
 }
 
-fn read_hello(reader: &mut Reader) -> Result<Hello, WireError> {
+/// Returns `None` if the hello ends early or denies support for record format 2, as an outdated peer's does.
+fn read_hello(reader: &mut Reader) -> Result<Option<Hello>, WireError> {
     let mut hello = Hello {
         asks: reader.flag("question")?,
         boot: BootId::new(reader.u64()?),
@@ -161,36 +152,38 @@ fn read_hello(reader: &mut Reader) -> Result<Hello, WireError> {
         grace: reader.u64()?,
         stores: reader.list(Reader::u64)?,
         keyspaces: reader.list(Entry::decode)?,
-        support: if reader.is_empty() { Support::Lacking } else { Support::from_u8(reader.u8()?) },
-        features: Support::Lacking,
-        version: match reader.is_empty() {
-            true => Version::V2,
-            false => Version::V3(Provenance {
-                has_plan: reader.flag("plan")?,
-                is_configured: reader.flag("view")?,
-            }),
-        },
-        addresses: if reader.is_empty() { Addresses::default() } else { Addresses::decode(reader)? },
+        has_plan: false,
+        is_configured: false,
+        addresses: Addresses::default(),
     };
-    match hello.version.provenance() {
-        Some(provenance) if !reader.is_empty() => {
-            hello.version = Version::V4(provenance);
-            reader.u8()?;
-        }
-        _ => {}
-    }
     if hello.keyspaces.iter().any(|entry| matches!(entry.kind, Kind::Crdt(_))) {
         return Err(WireError::Field("manner"));
     }
-    if !reader.is_empty() {
-        hello.features = Support::from_u8(reader.u8()?);
+    // The support for self-describing values, which every peer reads whatever it reports.
+    if read_byte(reader)?.is_none() || reader.is_empty() {
+        return Ok(None);
     }
-    if hello.features != Support::Lacking {
-        hello.keyspaces.extend(reader.list::<_, Vec<Entry>>(Entry::decode)?);
-        hello.keyspaces.sort_by_key(|entry| (entry.keyspace, entry.kind.to_u8()));
+    hello.has_plan = reader.flag("plan")?;
+    hello.is_configured = reader.flag("view")?;
+    hello.addresses = Addresses::decode(reader)?;
+    let _version = read_byte(reader)?;
+    if read_byte(reader)?.is_none_or(|support| support == 0) {
+        return Ok(None);
     }
-    Ok(hello)
+    hello.keyspaces.extend(reader.list::<_, Vec<Entry>>(Entry::decode)?);
+    hello.keyspaces.sort_by_key(|entry| (entry.keyspace, entry.kind.to_u8()));
+    Ok(Some(hello))
 }
+
+/// The next byte, unless the input has ended.
+fn read_byte(reader: &mut Reader) -> Result<Option<u8>, WireError> {
+    if reader.is_empty() { Ok(None) } else { Ok(Some(reader.u8()?)) }
+}
+
+const HELLO_VERSION: u8 = 4;
+/// Says that all members support a format: first self-describing values, then record format 2. Without these
+/// two bytes, a peer on the previous release writes bincode, and refuses sets, maps, counters and times to live.
+const ALL_SUPPORT: u8 = 2;
 
 pub(crate) const CALL: CallId = CallId { boot: BootId::new(0), operation: 0, attempt: u32::MAX };
 const HELLO: u8 = 1;

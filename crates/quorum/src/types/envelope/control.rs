@@ -1,5 +1,4 @@
-//! The messages of membership changes. They are part of [`Version::V3`](crate::types::envelope::Version::V3),
-//! so releases up to 0.1.1 drop them.
+//! The messages of membership changes.
 
 #[cfg(test)]
 mod frozen;
@@ -76,13 +75,11 @@ pub(crate) struct Report {
     pub(crate) transferred: u64,
     /// The sources that its state transfer waits for.
     pub(crate) lacks: Vec<NodeId>,
-    /// Keys that may have lost their latest write in its last state transfer. Release 0.1.2 omits it and the
-    /// next field.
+    /// Keys that may have lost their latest write in its last state transfer.
     pub(crate) lost: Vec<Key>,
     /// Keys whose corrupt records the repair could not refetch, or whose timestamps it does not trust.
     pub(crate) unrepairable: Vec<Key>,
-    /// The peers that its autopilot has heard from recently. An empty list is omitted, as up to release
-    /// 0.1.4.
+    /// The peers that its autopilot has heard from recently. An empty list is omitted.
     pub(crate) live: Vec<NodeId>,
 }
 
@@ -165,16 +162,14 @@ impl Control {
                 work: reader.u64()?,
                 transferred: reader.u64()?,
                 lacks: read_nodes(reader)?,
-                lost: if reader.is_empty() { Vec::new() } else { reader.list(read_key)? },
-                unrepairable: if reader.is_empty() { Vec::new() } else { reader.list(read_key)? },
+                lost: reader.list(read_key)?,
+                unrepairable: reader.list(read_key)?,
                 live: if reader.is_empty() { Vec::new() } else { read_nodes(reader)? },
             }),
             SEEK => Self::Seek(Addresses::decode(reader)?),
-            FOUND => Self::Found(
-                PlannedView::decode(reader)?,
-                Addresses::decode(reader)?,
-                !reader.is_empty() && reader.flag("forming")?,
-            ),
+            FOUND => {
+                Self::Found(PlannedView::decode(reader)?, Addresses::decode(reader)?, reader.flag("forming")?)
+            }
             _ => return Err(WireError::Field("kind")),
         })
     }

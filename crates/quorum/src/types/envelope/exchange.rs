@@ -1,5 +1,4 @@
-//! The messages that move records between replicas and send each only once. They are part of
-//! [`Version::V4`](crate::types::envelope::Version::V4). An older peer gets [`Body::Pull`] instead.
+//! The messages that move records between replicas and send each only once.
 
 #[cfg(test)]
 mod frozen;
@@ -10,8 +9,6 @@ use quorate_storage::Key;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
-use super::Payload;
-use crate::types::message::Body;
 use crate::types::wire::{
     put_bytes, put_key, put_list, put_nodes, put_optional, read_bytes, read_key, read_nodes,
 };
@@ -44,8 +41,6 @@ pub(crate) struct Pull {
 /// Which records of a page the receiver wants.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Scope {
-    /// All that it replicates, in wire format 1.
-    Legacy,
     /// All that it replicates, or only those that the change in progress moves to it. It has the records of
     /// `holders` where the page begins, so a key that one of them replicates needs only a digest.
     Range { is_change: bool, holders: Vec<NodeId> },
@@ -64,15 +59,6 @@ pub(crate) struct Page {
     pub(crate) damaged: Vec<Bytes>,
     /// The start of the next page; `None` at the end of the keyspace.
     pub(crate) next: Option<Bytes>,
-}
-
-impl From<Pull> for Payload {
-    fn from(pull: Pull) -> Self {
-        let Pull { fill, from: Key { keyspace, bytes: from }, bytes_max, scope: Scope::Legacy } = pull else {
-            return Exchange::Pull(pull).into();
-        };
-        Body::Pull { fill, keyspace, from, bytes_max }.into()
-    }
 }
 
 impl Exchange {
@@ -147,7 +133,6 @@ impl Exchange {
 impl Scope {
     fn encode(&self, out: &mut BytesMut) {
         match self {
-            Self::Legacy => out.put_u8(0),
             Self::Range { is_change, holders } => {
                 out.put_slice(&[1, (*is_change).into()]);
                 put_nodes(out, holders);
@@ -161,7 +146,6 @@ impl Scope {
 
     fn decode(reader: &mut Reader) -> Result<Self, WireError> {
         Ok(match reader.u8()? {
-            0 => Self::Legacy,
             1 => Self::Range { is_change: reader.flag("change")?, holders: read_nodes(reader)? },
             2 => Self::Keys(reader.list(read_bytes)?),
             _ => return Err(WireError::Field("scope")),

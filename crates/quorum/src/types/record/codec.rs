@@ -224,7 +224,7 @@ pub(crate) fn read_proposal(reader: &mut Reader) -> Result<Proposal, WireError> 
 }
 
 const VERSION: u8 = 1;
-/// A set, map or counter, or a value with a time to live. Release 0.1.3 cannot read it.
+/// A set, map or counter, or a value with a time to live.
 const VERSION_EXTENDED: u8 = 2;
 const ORDINAL_BYTES: usize = 24;
 /// The usual size of a record without its value.

@@ -1,4 +1,4 @@
-//! The bytes of the session tokens that release 0.1.3 writes. A change needs a new format version.
+//! The bytes of the session tokens. A change needs a new format version.
 
 use bytes::Bytes;
 use quorate_clocks::hybrid::HybridStamp;

@@ -1,6 +1,6 @@
 //! The encoding of each kind of message, and of views and rosters.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, BytesMut};
 use quorate_core::{BootId, NodeId, StoreId};
 use quorate_storage::{Key, KeyspaceId};
 
@@ -9,6 +9,7 @@ use crate::types::keyspace::Manner;
 use crate::types::message::{Body, CallId, Roster, Say};
 use crate::types::view::{Member, View, Zone};
 
+/// The number 7 is retired.
 pub(super) fn kind(body: &Body) -> u8 {
     match body {
         Body::Request { .. } => 1,
@@ -17,7 +18,6 @@ pub(super) fn kind(body: &Body) -> u8 {
         Body::Roster(_) => 4,
         Body::Register { .. } => 5,
         Body::Pull { .. } => 6,
-        Body::Pulled { .. } => 7,
         Body::Compare { .. } => 8,
         Body::Standing { .. } => 9,
     }
@@ -44,17 +44,6 @@ pub(super) fn encode<'a>(body: &'a Body, writer: &mut Writer<'a>) {
             writer.head.put_u32_le(keyspace.get());
             writer.head.put_u32_le(*bytes_max);
             writer.bytes(from);
-        }
-        Body::Pulled { fill, keyspace, from, records, next } => {
-            writer.head.put_u64_le(*fill);
-            writer.head.put_u32_le(keyspace.get());
-            writer.bytes(from);
-            writer.optional(next.as_ref());
-            writer.head.put_u32_le(records.len() as u32);
-            for (key, record) in records {
-                writer.bytes(key);
-                writer.bytes(record);
-            }
         }
         Body::Standing { filled, asks } => {
             writer.head.put_u64_le(*filled);
@@ -101,7 +90,6 @@ pub(super) fn decode(kind: u8, reader: &mut Reader) -> Result<Body, WireError> {
             let length = reader.length()?;
             Body::Pull { fill, keyspace, from: reader.bytes(length)?, bytes_max }
         }
-        7 => decode_pulled(reader)?,
         8 => {
             let session = reader.u64()?;
             let say = match reader.u8()? {
@@ -118,26 +106,6 @@ pub(super) fn decode(kind: u8, reader: &mut Reader) -> Result<Body, WireError> {
         9 => Body::Standing { filled: reader.u64()?, asks: reader.flag("question")? },
         _ => return Err(WireError::Field("kind")),
     })
-}
-
-fn decode_pulled(reader: &mut Reader) -> Result<Body, WireError> {
-    let fill = reader.u64()?;
-    let keyspace = KeyspaceId::new(reader.u32()?);
-    let from = reader.length()?;
-    let next = reader.optional_length()?;
-    let count = reader.count(8)?;
-    let lengths: Vec<(usize, usize)> =
-        (0..count).map(|_| Ok((reader.length()?, reader.length()?))).collect::<Result<_, WireError>>()?;
-    let from = reader.bytes(from)?;
-    let next = reader.optional_bytes(next)?;
-    let records: Vec<(Bytes, Bytes)> = lengths
-        .into_iter()
-        .map(|(key, record)| Ok((reader.bytes(key)?, reader.bytes(record)?)))
-        .collect::<Result<_, WireError>>()?;
-    if records.iter().any(|(key, _)| key.len() > Key::BYTES_MAX) {
-        return Err(WireError::Field("key"));
-    }
-    Ok(Body::Pulled { fill, keyspace, from, records, next })
 }
 
 fn put_call(head: &mut BytesMut, call: CallId) {

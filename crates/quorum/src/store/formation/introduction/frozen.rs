@@ -1,4 +1,4 @@
-//! The bytes of the introductions that release 0.1.3 sends. Later releases may only append fields.
+//! The bytes of the introductions. A later version may only append fields.
 
 use super::{Introduction, QUESTION};
 use crate::types::view::Zone;

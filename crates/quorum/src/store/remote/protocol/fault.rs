@@ -65,7 +65,7 @@ impl Fault {
                 out.put_u8(9);
                 put_refusal(*refusal, out);
             }
-            // A client of release 0.1.4 would take a new kind for an unknown outcome.
+            // The protocol has no kind for it, and a client takes an unknown kind for an unknown outcome.
             Self::Operation(Error::WrongClock { .. }) => Self::Operation(Refusal::Drift.into()).encode(out),
             Self::Operation(Error::Behind) => out.put_u8(10),
             Self::Operation(Error::TooLate) => out.put_u8(11),
@@ -78,9 +78,7 @@ impl Fault {
                 put_counts(14, &[*acked, *needed], out);
                 put_duration(*behind, out);
             }
-            Self::Operation(
-                error @ (Error::Invalid { .. } | Error::Mismatch { .. } | Error::Unsupported { .. }),
-            ) => {
+            Self::Operation(error @ (Error::Invalid { .. } | Error::Mismatch { .. })) => {
                 Self::Rejected(error.to_string()).encode(out);
             }
         }

@@ -1,5 +1,4 @@
-//! The bytes of the payloads that extend wire format 1, as release 0.1.3 sends them. Later releases may only
-//! append fields.
+//! The bytes of the payloads that travel inside a write. A later version may only append fields.
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, StoreId, Time};
@@ -10,9 +9,7 @@ use quorate_storage::{Key, KeyspaceId};
 use super::{decode, encode, encode_payload, read_extension};
 use crate::types::crdt::DataType;
 use crate::types::envelope::addresses::Addresses;
-use crate::types::envelope::{
-    Envelope, Hello, List, Listed, Mark, Payload, Ping, Provenance, Support, Version,
-};
+use crate::types::envelope::{Envelope, Hello, List, Listed, Mark, Payload, Ping};
 use crate::types::keyspace::{Kind, Manner};
 use crate::types::layout::Entry;
 use crate::types::message::{Ask, Body, Epoch};
@@ -48,7 +45,7 @@ fn the_messages_that_carry_a_payload_are_frozen() {
                  05 0400000000000000 00000000 00",
             ),
             (
-                envelope(Payload::Unsupported),
+                envelope(Payload::Outdated),
                 "01 02 01000000000000000000000000000000 0200000000000000 0300000000000000 \
                  0000000000000000 0000000000000000 ffffffff 07 07 00",
             ),
@@ -57,7 +54,7 @@ fn the_messages_that_carry_a_payload_are_frozen() {
 }
 
 #[test]
-fn each_version_of_the_hello_is_frozen() {
+fn the_hello_is_frozen() {
     let full = Hello {
         asks: true,
         answers: Some(BootId::new(4)),
@@ -74,28 +71,13 @@ fn each_version_of_the_hello_is_frozen() {
         }],
         ..short_hello()
     };
-    let version_3 = Hello {
-        support: Support::Ready,
-        version: Version::V3(Provenance { has_plan: true, is_configured: false }),
+    let with_address = Hello {
+        has_plan: true,
         addresses: Addresses([(NodeId::new(4), (5, "a".to_owned()))].into()),
         ..short_hello()
     };
-    let version_4 = Hello {
-        support: Support::Switched,
-        version: Version::V4(Provenance { has_plan: false, is_configured: true }),
-        ..short_hello()
-    };
-    let with_features = Hello {
-        features: Support::Ready,
-        keyspaces: vec![Entry {
-            keyspace: KeyspaceId::new(14),
-            kind: Kind::Crdt(DataType::Set),
-            placement: 15,
-        }],
-        ..version_4.clone()
-    };
-    let short = "00 0100000000000000 00 02000000000000000000000000000000 00 00 01 00 00 \
-                 0300000000000000 00 1000000000000000 00000000 00000000";
+    let set = Entry { keyspace: KeyspaceId::new(14), kind: Kind::Crdt(DataType::Set), placement: 15 };
+    let with_data_type = Hello { is_configured: true, keyspaces: vec![set], ..short_hello() };
     let hello = |hello| Payload::Hello(Box::new(hello));
     assert_frozen(
         "01",
@@ -108,25 +90,45 @@ fn each_version_of_the_hello_is_frozen() {
                     "01 0100000000000000 01 0400000000000000 02000000000000000000000000000000 \
                      01 {MARK} 01 09000000 0a000000000000000000000000000000 01 01 \
                      01 0b00000000000000 0300000000000000 01 0c00 1000000000000000 \
-                     01000000 0d00000000000000 01000000 0e000000 03 0f00000000000000 00"
+                     01000000 0d00000000000000 01000000 0e000000 03 0f00000000000000 \
+                     02 00 00 00000000 04 02 00000000"
                 ),
             ),
-            (hello(short_hello()), &format!("{short} 00")),
-            (hello(version_3), &format!("{short} 01 01 00 01000000 0400000000000000 05000000 01 61")),
-            (hello(version_4), &format!("{short} 02 00 01 00000000 04")),
+            (hello(short_hello()), &format!("{SHORT} 02 00 00 00000000 04 02 00000000")),
             (
-                hello(with_features),
-                &format!("{short} 02 00 01 00000000 04 01 01000000 0e000000 05 0f00000000000000"),
+                hello(with_address),
+                &format!("{SHORT} 02 01 00 01000000 0400000000000000 05000000 01 61 04 02 00000000"),
+            ),
+            (
+                hello(with_data_type),
+                &format!("{SHORT} 02 00 01 00000000 04 02 01000000 0e000000 05 0f00000000000000"),
             ),
         ],
     );
 }
 
+/// The previous release reports 1 until it has heard from all members, and 0 if it is configured to write
+/// bincode.
 #[test]
-fn a_hello_that_ends_before_its_support_byte_is_read() {
-    let hello = Payload::Hello(Box::new(short_hello()));
-    let record = record_of(&hello);
-    assert_eq!(payload_of(record.slice(..record.len() - 1)), hello);
+fn each_support_that_the_previous_release_reports_is_accepted() {
+    for values in ["00", "01", "02"] {
+        for records in ["01", "02"] {
+            let record = from_hex(&format!("01 {SHORT} {values} 00 00 00000000 04 {records} 00000000"));
+            assert_eq!(payload_of(record), Payload::Hello(Box::new(short_hello())));
+        }
+    }
+}
+
+#[test]
+fn each_shorter_hello_is_from_an_outdated_peer() {
+    for end in ["", "00", "01 01 00 00000000", "02 00 01 00000000 04", "02 00 01 00000000 04 00"] {
+        assert_eq!(payload_of(from_hex(&format!("01 {SHORT} {end}"))), Payload::Outdated, "{end}");
+    }
+}
+
+fn from_hex(text: &str) -> Bytes {
+    let digits = text.replace(' ', "");
+    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap()).collect()
 }
 
 #[test]
@@ -150,10 +152,8 @@ fn pings_and_scans_are_frozen() {
 
 // A new variant does not compile until it is listed here. Give it a case above.
 const _: fn(Payload) = |payload| match payload {
-    Payload::Unsupported | Payload::Ping(_) | Payload::Pong(_) | Payload::List(_) | Payload::Listed(_) => {}
-    Payload::Hello(hello) => match hello.version {
-        Version::V1 | Version::V2 | Version::V3(_) | Version::V4(_) => {}
-    },
+    Payload::Outdated | Payload::Ping(_) | Payload::Pong(_) | Payload::List(_) | Payload::Listed(_) => {}
+    Payload::Hello(_) => {}
     // These are frozen beside their own codecs.
     Payload::Base(_) | Payload::Control(_) | Payload::Exchange(_) => {}
 };
@@ -174,9 +174,8 @@ fn short_hello() -> Hello {
         grace: 16,
         stores: Vec::new(),
         keyspaces: Vec::new(),
-        support: Support::Lacking,
-        features: Support::Lacking,
-        version: Version::V2,
+        has_plan: false,
+        is_configured: false,
         addresses: Addresses::default(),
     }
 }
@@ -185,4 +184,7 @@ fn mark() -> Mark {
     Mark::new(StoreId::new(5), 6, BootId::new(7), 8)
 }
 
+/// The start of [`short_hello`], up to its first support byte.
+const SHORT: &str = "00 0100000000000000 00 02000000000000000000000000000000 00 00 01 00 00 \
+                     0300000000000000 00 1000000000000000 00000000 00000000";
 const MARK: &str = "05000000000000000000000000000000 06000000 0700000000000000 0800000000000000";

@@ -1,4 +1,4 @@
-//! The bytes of the control messages that release 0.1.3 sends. Later releases may only append fields.
+//! The bytes of the control messages. A later version may only append fields.
 
 use bytes::Bytes;
 use quorate_core::{NodeId, StoreId};
@@ -92,16 +92,6 @@ fn the_search_for_a_cluster_is_frozen() {
         (Control::Found(view(), addresses(), false), &format!("07 {VIEW} {addresses_bytes} 00")),
         (Control::Found(view(), addresses(), true), &format!("07 {VIEW} {addresses_bytes} 01")),
     ]);
-}
-
-#[test]
-fn messages_without_their_later_fields_are_read() {
-    // A report ended before two lists, and a seed's answer before one flag.
-    let cases = [(Control::Report(report()), 8), (Control::Found(view(), Addresses::default(), false), 1)];
-    for (control, added_bytes) in cases {
-        let record = encode(&control);
-        assert_eq!(decode(record.slice(..record.len() - added_bytes)), control);
-    }
 }
 
 // A new variant does not compile until it is listed here. Give it a case above.

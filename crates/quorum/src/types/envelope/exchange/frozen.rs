@@ -1,5 +1,4 @@
-//! The bytes of the transfer and handover by digests, as release 0.1.3 sends them. Later releases may only
-//! append fields.
+//! The bytes of the transfer and handover by digests. A later version may only append fields.
 
 use bytes::Bytes;
 use quorate_core::NodeId;
@@ -36,7 +35,6 @@ fn exchanges_are_frozen() {
         record_of,
         payload_of,
         &[
-            (pull(Scope::Legacy), &format!("{pull_bytes} 00")),
             (
                 pull(Scope::Range { is_change: false, holders: Vec::new() }),
                 &format!("{pull_bytes} 01 00 00000000"),
@@ -73,6 +71,6 @@ fn exchanges_are_frozen() {
 
 // A new variant does not compile until it is listed here. Give it a case above.
 const _: fn(Exchange) = |exchange| match exchange {
-    Exchange::Pull(Pull { scope: Scope::Legacy | Scope::Range { .. } | Scope::Keys(_), .. }) => {}
+    Exchange::Pull(Pull { scope: Scope::Range { .. } | Scope::Keys(_), .. }) => {}
     Exchange::Page(_) | Exchange::Offer { .. } | Exchange::Lacks { .. } => {}
 };
