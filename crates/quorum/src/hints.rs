@@ -1,11 +1,8 @@
-//! For custom drivers, and stores that choose where to keep hints: the hinted-handoff queue and its logs.
+//! For custom drivers: the hinted-handoff queue, which keeps its hints in the node's storage.
 
-mod log;
-mod memory;
 #[cfg(feature = "driver")]
-pub(crate) mod shared;
-#[cfg(feature = "driver")]
-pub(crate) mod stored;
+pub(crate) mod keyspace;
+mod stored;
 #[cfg(feature = "wal")]
 mod wal;
 
@@ -17,10 +14,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{NodeId, Time};
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::{Reader, ReaderExt};
-use quorate_storage::{Key, KeyspaceId, StorageError};
+use quorate_storage::{Key, KeyspaceId, Storage, StorageError};
 
-pub use self::log::{HintLog, KeptHint};
-pub use self::memory::HintsInMemory;
+use self::stored::StoredHints;
 #[cfg(feature = "wal")]
 pub use self::wal::HintsOnDisk;
 use crate::types::config::HintLimits;
@@ -34,10 +30,11 @@ use crate::types::io::HintId;
 /// hint, then replays at the configured rate. A rejected hint is retried after five minutes, or dropped if
 /// its space is needed.
 ///
-/// `now` is the node's monotonic time. `wall` is the wall clock, which measures a hint's age across restarts.
-#[doc(alias("hinted handoff", "hint queue"))]
-pub struct Shelf {
-    log: Box<dyn HintLog>,
+/// Pass each method the storage on which the queue was opened. `now` is the node's monotonic time. `wall` is
+/// the wall clock, which measures a hint's age across restarts.
+#[doc(alias("hinted handoff", "Shelf"))]
+pub struct HintQueue {
+    stored: StoredHints,
     limits: HintLimits,
     targets: BTreeMap<NodeId, TargetQueue>,
     /// Hints in flight, and their positions.
@@ -47,12 +44,10 @@ pub struct Shelf {
     /// The first index of a new queue. It exceeds all earlier ones, so that a late reply matches no other
     /// hint.
     next: u64,
-    /// Whether the log has failed. No hint is stored afterwards.
+    /// Whether the storage has failed. No hint is stored afterwards.
     has_failed: bool,
     /// The last sync found the disk full. More appends would use up the space that removals need.
     is_full: bool,
-    /// When the log is marked, unless it is synced again. `None` from a sync until the time is next known.
-    mark_at: Option<Time>,
     expired: u64,
     delivered: u64,
 }
@@ -69,9 +64,9 @@ struct TargetQueue {
     retries: BTreeSet<(Time, u64)>,
     /// The number of undelivered hints.
     left: usize,
-    /// The index below which the log was told to remove hints.
+    /// The index below which the stored hints were removed.
     trimmed: u64,
-    /// The hints' size in the log, including delivered hints that follow undelivered ones.
+    /// The hints' stored size, including delivered hints that follow undelivered ones.
     bytes: u64,
     in_flight: usize,
     /// Whether the target answered the latest replay.
@@ -100,7 +95,7 @@ enum State {
 /// A hint that is due for replay, with the fields of [`Input::Replay`](crate::protocol::Input::Replay).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Due {
-    /// The ID to pass to [`Shelf::replayed`].
+    /// The ID to pass to [`HintQueue::replayed`].
     pub id: HintId,
     /// The target replica.
     pub owner: NodeId,
@@ -110,15 +105,20 @@ pub struct Due {
     pub record: Bytes,
 }
 
-impl Shelf {
-    /// Creates a queue with the hints recovered from `log`.
+impl HintQueue {
+    /// Opens the queue whose hints are in `keyspace`, which the application must not use.
     ///
     /// # Errors
     ///
-    /// Fails if the log cannot be read.
-    pub fn new(mut log: Box<dyn HintLog>, limits: HintLimits) -> Result<Self, StorageError> {
+    /// Fails if the storage fails.
+    pub fn open(
+        storage: &mut dyn Storage,
+        keyspace: KeyspaceId,
+        limits: HintLimits,
+    ) -> Result<Self, StorageError> {
+        let (stored, entries) = StoredHints::open(storage, keyspace)?;
         let mut targets: BTreeMap<NodeId, TargetQueue> = BTreeMap::new();
-        for KeptHint { owner, index, bytes } in log.recover()? {
+        for (owner, index, bytes) in entries {
             let queue = targets.entry(owner).or_default();
             if queue.hints.is_empty() {
                 queue.first = index;
@@ -132,7 +132,7 @@ impl Shelf {
         }
         let next = targets.values().map(TargetQueue::end).max().unwrap_or(0);
         Ok(Self {
-            log,
+            stored,
             limits,
             targets,
             in_flight: BTreeMap::new(),
@@ -140,7 +140,6 @@ impl Shelf {
             next,
             has_failed: false,
             is_full: false,
-            mark_at: None,
             expired: 0,
             delivered: 0,
         })
@@ -166,19 +165,15 @@ impl Shelf {
         self.targets.is_empty()
     }
 
-    /// Whether the log's calls may block.
-    pub fn blocks(&self) -> bool {
-        self.log.blocks()
-    }
-
     /// Stores a hint, which is durable after [`sync`](Self::sync). Returns `false` if there is no space or
-    /// the log failed earlier.
+    /// the storage failed earlier.
     ///
     /// # Errors
     ///
-    /// Fails if the log fails. The hint is not stored.
+    /// Fails if the storage fails. The hint is not stored.
     pub fn keep(
         &mut self,
+        storage: &mut dyn Storage,
         wall: Time,
         owner: NodeId,
         key: &Key,
@@ -191,26 +186,19 @@ impl Shelf {
             return Ok(false);
         }
         if self.is_full {
-            match self.sync() {
+            match self.sync(storage) {
                 Err(StorageError::Full) => return Ok(false),
                 synced => synced?,
             }
         }
         if let Some(queue) = self.targets.get_mut(&owner) {
-            let has_room = queue.make_room(room, &mut *self.log, owner);
+            let has_room = queue.make_room(room, &mut self.stored, storage, owner);
             if !has_room.inspect_err(|_| self.has_failed = true)? {
                 return Ok(false);
             }
         }
         let index = self.targets.get(&owner).map_or(self.next, TargetQueue::end);
-        match self.log.append(owner, index, &bytes) {
-            Ok(()) => {}
-            Err(StorageError::Full) => return Ok(false),
-            Err(error) => {
-                self.has_failed = true;
-                return Err(error);
-            }
-        }
+        self.stored.append(owner, index, bytes.clone());
         self.next = self.next.max(index + 1);
         let queue = self.targets.entry(owner).or_default();
         if queue.hints.is_empty() {
@@ -226,12 +214,11 @@ impl Shelf {
     ///
     /// # Errors
     ///
-    /// Fails if the log fails. Treat hints since the last sync as not stored. After any error other than a
+    /// Fails if the storage fails. Treat hints since the last sync as not stored. After any error other than a
     /// full disk, the queue accepts no more hints.
-    pub fn sync(&mut self) -> Result<(), StorageError> {
+    pub fn sync(&mut self, storage: &mut dyn Storage) -> Result<(), StorageError> {
         // A full disk may have room again.
-        let synced = self.log.sync();
-        self.mark_at = None;
+        let synced = self.stored.flush(storage).and_then(|()| storage.sync());
         self.is_full = matches!(synced, Err(StorageError::Full));
         synced.inspect_err(|_| self.has_failed |= !self.is_full)
     }
@@ -241,30 +228,34 @@ impl Shelf {
     ///
     /// # Errors
     ///
-    /// Fails if the log fails.
-    pub fn due(&mut self, now: Time, wall: Time) -> Result<Vec<Due>, StorageError> {
+    /// Fails if the storage fails.
+    pub fn due(
+        &mut self,
+        storage: &mut dyn Storage,
+        now: Time,
+        wall: Time,
+    ) -> Result<Vec<Due>, StorageError> {
         if self.has_failed {
             return Ok(Vec::new());
         }
-        self.collect_due(now, wall).inspect_err(|_| self.has_failed = true)
+        self.collect_due(storage, now, wall).inspect_err(|_| self.has_failed = true)
     }
 
     /// Writes the buffered hints without a sync. A full disk is left to the sync that follows.
     #[cfg(feature = "driver")]
-    pub(crate) fn flush(&mut self) -> Result<(), StorageError> {
-        match self.log.flush() {
+    pub(crate) fn flush(&mut self, storage: &mut dyn Storage) -> Result<(), StorageError> {
+        match self.stored.flush(storage) {
             Err(StorageError::Full) => Ok(()),
             flushed => flushed.inspect_err(|_| self.has_failed = true),
         }
     }
 
-    fn collect_due(&mut self, now: Time, wall: Time) -> Result<Vec<Due>, StorageError> {
-        if *self.mark_at.get_or_insert(now + POLL_INTERVAL) <= now {
-            match self.log.mark() {
-                Err(StorageError::Full) => {}
-                marked => marked?,
-            }
-        }
+    fn collect_due(
+        &mut self,
+        storage: &mut dyn Storage,
+        now: Time,
+        wall: Time,
+    ) -> Result<Vec<Due>, StorageError> {
         let mut due = Vec::new();
         for (owner, queue) in &mut self.targets {
             // Expired hints could restore a value whose tombstone has been purged.
@@ -278,7 +269,7 @@ impl Shelf {
             let window = if queue.is_reached { WINDOW } else { 1 };
             while queue.in_flight < window && queue.replay_at <= now + POLL_INTERVAL {
                 let Some(index) = queue.next(now) else { break };
-                let bytes = self.log.read(*owner, index)?;
+                let bytes = self.stored.read(storage, *owner, index)?;
                 let Some(Hint { key, record, .. }) = bytes.and_then(|bytes| Hint::decode(&bytes).ok()) else {
                     queue.done(index);
                     continue;
@@ -294,7 +285,7 @@ impl Shelf {
                 due.push(Due { id, owner: *owner, key, record });
             }
             queue.drop_done();
-            queue.trim(&mut *self.log, *owner)?;
+            queue.trim(&mut self.stored, storage, *owner)?;
         }
         self.targets.retain(|_, queue| !queue.hints.is_empty());
         Ok(due)
@@ -384,29 +375,40 @@ impl TargetQueue {
         self.unsent = self.unsent.max(self.first);
     }
 
-    fn trim(&mut self, log: &mut dyn HintLog, owner: NodeId) -> Result<(), StorageError> {
+    fn trim(
+        &mut self,
+        stored: &mut StoredHints,
+        storage: &mut dyn Storage,
+        owner: NodeId,
+    ) -> Result<(), StorageError> {
         if self.trimmed == self.first {
             return Ok(());
         }
         self.trimmed = self.first;
-        log.remove_before(owner, self.first)
+        stored.remove_before(storage, owner, self.first)
     }
 
     /// Drops refused hints at the front as needed. Returns whether the size limit is then met.
-    fn make_room(&mut self, bytes: u64, log: &mut dyn HintLog, owner: NodeId) -> Result<bool, StorageError> {
+    fn make_room(
+        &mut self,
+        bytes: u64,
+        stored: &mut StoredHints,
+        storage: &mut dyn Storage,
+        owner: NodeId,
+    ) -> Result<bool, StorageError> {
         self.drop_done();
         while self.bytes > bytes && self.hints.front().is_some_and(|hint| hint.state == State::Refused) {
             self.done(self.first);
             self.drop_done();
         }
-        self.trim(log, owner)?;
+        self.trim(stored, storage, owner)?;
         Ok(self.bytes <= bytes)
     }
 }
 
-impl fmt::Debug for Shelf {
+impl fmt::Debug for HintQueue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shelf").field("hints", &self.len()).field("owners", &self.targets.len()).finish()
+        f.debug_struct("HintQueue").field("hints", &self.len()).field("owners", &self.targets.len()).finish()
     }
 }
 
@@ -447,7 +449,7 @@ impl Hint {
 const VERSION: u8 = 1;
 /// The maximum number of hints in flight to one target.
 const WINDOW: usize = 64;
-/// The approximate interval between calls of [`Shelf::due`].
+/// The approximate interval between calls of [`HintQueue::due`].
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The initial and the maximum backoff for an unreachable target.
 const BACKOFF_MIN: Duration = Duration::from_millis(500);

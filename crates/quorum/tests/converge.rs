@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use crate::cluster::{CAUSAL, CONSENSUS, LATEST, MERGED, REGISTER, SansIoCluster, bytes, key, plain};
 use bytes::Bytes;
-use quorate_core::{BootId, NodeId, Time};
+use quorate_core::{BootId, NodeId, StoreId, Time};
 use quorate_quorum::config::{AntiEntropy, HandOff, HintLimits, Repair, Start};
-use quorate_quorum::hints::{Delivery, HintLog, HintsInMemory, Shelf};
+use quorate_quorum::hints::{Delivery, Due, HintQueue};
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::{Action, Body, Change, Done, Node};
 use quorate_quorum::session::Token;
 use quorate_quorum::status::Event;
 use quorate_quorum::{Config, Level, wire};
-use quorate_storage::{Key, KeyspaceId, Recovered};
+use quorate_storage::internal::checksum::Location;
+use quorate_storage::{Key, KeyspaceId, Recovered, SimulatedStorage, Storage, Write};
 
 const EVERY: Duration = Duration::from_millis(500);
 
@@ -287,48 +288,74 @@ fn hint(at: u64) -> (Key, Bytes) {
     (key(LATEST, &at.to_string()), Bytes::from(vec![7; 1000]))
 }
 
-fn shelf(limits: HintLimits) -> Shelf {
-    Shelf::new(Box::new(HintsInMemory::new()), limits).expect("memory")
+/// A hint queue with its storage.
+struct Hints {
+    queue: HintQueue,
+    storage: SimulatedStorage,
+}
+
+const HINTS: KeyspaceId = KeyspaceId::new(9);
+
+impl Hints {
+    fn new(limits: HintLimits) -> Self {
+        Self::open(SimulatedStorage::new(StoreId::new(1)), limits)
+    }
+
+    fn open(mut storage: SimulatedStorage, limits: HintLimits) -> Self {
+        Self { queue: HintQueue::open(&mut storage, HINTS, limits).expect("memory"), storage }
+    }
+
+    fn keep(&mut self, wall: Time, owner: NodeId, key: &Key, record: &Bytes) -> bool {
+        self.queue.keep(&mut self.storage, wall, owner, key, record).expect("memory")
+    }
+
+    fn due(&mut self, now: Time, wall: Time) -> Vec<Due> {
+        self.queue.due(&mut self.storage, now, wall).expect("memory")
+    }
+
+    fn sync(&mut self) {
+        self.queue.sync(&mut self.storage).expect("memory");
+    }
 }
 
 #[test]
 fn the_hint_queue_enforces_its_size_and_age_limits() {
     let limits = HintLimits { bytes_max: 10_000, life: Duration::from_secs(60), bytes_per_second: 1 << 20 };
-    let mut shelf = shelf(limits);
+    let mut hints = Hints::new(limits);
     let (owner, other) = (NodeId::new(1), NodeId::new(2));
     let wall = Time::from_millis(1_000_000);
     let mut keep = |owner, at| {
         let (key, record) = hint(at);
-        shelf.keep(wall, owner, &key, &record).expect("memory")
+        hints.keep(wall, owner, &key, &record)
     };
     let kept = (0..20).filter(|at| keep(owner, *at)).count();
     assert!((8..=9).contains(&kept), "{kept}");
     assert!(keep(other, 1), "each owner has a limit of its own");
     let late = wall + Duration::from_secs(61);
-    assert!(shelf.due(Time::ZERO, late).expect("memory").is_empty(), "too old");
-    assert!(shelf.is_empty());
+    assert!(hints.due(Time::ZERO, late).is_empty(), "too old");
+    assert!(hints.queue.is_empty());
 }
 
 #[test]
 fn the_hint_queue_probes_a_target_with_one_hint() {
     let limits = HintLimits { bytes_per_second: 100_000, ..HintLimits::default() };
-    let mut shelf = shelf(limits);
+    let mut hints = Hints::new(limits);
     let (owner, wall) = (NodeId::new(1), Time::from_millis(1_000_000));
     for at in 0..300 {
         let (key, record) = hint(at);
-        assert!(shelf.keep(wall, owner, &key, &record).expect("memory"));
+        assert!(hints.keep(wall, owner, &key, &record));
     }
     let mut now = Time::from_millis(1);
-    let first = shelf.due(now, wall).expect("memory");
+    let first = hints.due(now, wall);
     assert_eq!(first.len(), 1);
-    shelf.replayed(now, first[0].id, Delivery::Unanswered);
-    assert!(shelf.due(now, wall).expect("memory").is_empty(), "it waits a while");
+    hints.queue.replayed(now, first[0].id, Delivery::Unanswered);
+    assert!(hints.due(now, wall).is_empty(), "it waits a while");
     let (start, mut delivered) = (now, 0);
-    while !shelf.is_empty() {
+    while !hints.queue.is_empty() {
         now += Duration::from_millis(100);
-        for due in shelf.due(now, wall).expect("memory") {
+        for due in hints.due(now, wall) {
             delivered += 1;
-            shelf.replayed(now, due.id, Delivery::Done);
+            hints.queue.replayed(now, due.id, Delivery::Done);
         }
         assert!(now.since(start) < Duration::from_secs(10));
     }
@@ -338,69 +365,69 @@ fn the_hint_queue_probes_a_target_with_one_hint() {
 
 #[test]
 fn hints_that_fail_together_are_retried_within_a_second() {
-    let mut shelf = shelf(HintLimits::default());
+    let mut hints = Hints::new(HintLimits::default());
     let (owner, wall, now) = (NodeId::new(1), Time::from_millis(1_000_000), Time::from_millis(1));
     for (key, record) in (0..20).map(hint) {
-        assert!(shelf.keep(wall, owner, &key, &record).expect("memory"));
+        assert!(hints.keep(wall, owner, &key, &record));
     }
-    let first = shelf.due(now, wall).expect("memory");
-    shelf.replayed(now, first[0].id, Delivery::Done);
-    let rest = shelf.due(now, wall).expect("memory");
+    let first = hints.due(now, wall);
+    hints.queue.replayed(now, first[0].id, Delivery::Done);
+    let rest = hints.due(now, wall);
     assert_eq!(rest.len(), 19);
-    rest.iter().for_each(|due| shelf.replayed(now, due.id, Delivery::Unanswered));
-    assert_eq!(shelf.due(now + Duration::from_secs(1), wall).expect("memory").len(), 1);
+    rest.iter().for_each(|due| hints.queue.replayed(now, due.id, Delivery::Unanswered));
+    assert_eq!(hints.due(now + Duration::from_secs(1), wall).len(), 1);
 }
 
 /// The other hints arrive within a minute, and refused hints are evicted first when the queue is full.
 #[test]
 fn a_refused_hint_blocks_no_others() {
     let limits = HintLimits { bytes_max: 20_000, ..HintLimits::default() };
-    let mut shelf = shelf(limits);
+    let mut hints = Hints::new(limits);
     let (owner, wall) = (NodeId::new(1), Time::from_millis(1_000_000));
-    let keep = |shelf: &mut Shelf, at| {
+    let keep = |hints: &mut Hints, at| {
         let (key, record) = hint(at);
-        shelf.keep(wall, owner, &key, &record).expect("memory")
+        hints.keep(wall, owner, &key, &record)
     };
     let mut refused = 0;
-    let mut hand_over = |shelf: &mut Shelf, now: Time| {
-        for due in shelf.due(now, wall).expect("memory") {
+    let mut hand_over = |hints: &mut Hints, now: Time| {
+        for due in hints.due(now, wall) {
             let is_odd = due.key.bytes[0] % 2 == 1;
             refused += u64::from(is_odd);
-            shelf.replayed(now, due.id, if is_odd { Delivery::Refused } else { Delivery::Done });
+            hints.queue.replayed(now, due.id, if is_odd { Delivery::Refused } else { Delivery::Done });
         }
     };
     let digits = |range: std::ops::Range<u64>| range.map(|at| 1 + at % 9);
-    digits(0..18).for_each(|at| assert!(keep(&mut shelf, at)));
-    (1..600).for_each(|tick| hand_over(&mut shelf, Time::from_millis(tick * 100)));
-    assert_eq!(shelf.len(), 10, "1, 3, 5, 7 and 9, twice");
-    digits(0..18).for_each(|at| assert!(keep(&mut shelf, at)));
-    (600..5_000).for_each(|tick| hand_over(&mut shelf, Time::from_millis(tick * 100)));
+    digits(0..18).for_each(|at| assert!(keep(&mut hints, at)));
+    (1..600).for_each(|tick| hand_over(&mut hints, Time::from_millis(tick * 100)));
+    assert_eq!(hints.queue.len(), 10, "1, 3, 5, 7 and 9, twice");
+    digits(0..18).for_each(|at| assert!(keep(&mut hints, at)));
+    (600..5_000).for_each(|tick| hand_over(&mut hints, Time::from_millis(tick * 100)));
     assert!((20..40).contains(&refused), "each is tried again, after a while: {refused}");
 }
 
 /// A hint may never be answered, for example because it is too large for the transport.
 #[test]
 fn a_hint_that_never_arrives_lets_others_pass() {
-    let mut shelf = shelf(HintLimits::default());
+    let mut hints = Hints::new(HintLimits::default());
     let (owner, wall) = (NodeId::new(1), Time::from_millis(1_000_000));
     for at in 0..10 {
         let (key, record) = hint(at);
-        assert!(shelf.keep(wall, owner, &key, &record).expect("memory"));
+        assert!(hints.keep(wall, owner, &key, &record));
     }
     for tick in 0..100 {
         let now = Time::from_millis(tick * 100);
-        for due in shelf.due(now, wall).expect("memory") {
+        for due in hints.due(now, wall) {
             let arrives = due.key.bytes[..] != *b"0";
-            shelf.replayed(now, due.id, if arrives { Delivery::Done } else { Delivery::Unanswered });
+            hints.queue.replayed(now, due.id, if arrives { Delivery::Done } else { Delivery::Unanswered });
         }
     }
-    assert_eq!(shelf.len(), 1);
+    assert_eq!(hints.queue.len(), 1);
 }
 
 #[test]
 fn a_corrupt_hint_does_not_affect_other_hints() {
     let (owner, wall) = (NodeId::new(1), Time::from_millis(1_000_000));
-    let mut log = HintsInMemory::new();
+    let mut storage = SimulatedStorage::new(StoreId::new(1));
     let whole = |at: u64| {
         let (key, record) = hint(at);
         let mut bytes = vec![1];
@@ -409,87 +436,82 @@ fn a_corrupt_hint_does_not_affect_other_hints() {
         bytes.extend_from_slice(&(key.bytes.len() as u32).to_le_bytes());
         bytes.extend_from_slice(&key.bytes);
         bytes.extend_from_slice(&record);
-        Bytes::from(bytes)
+        bytes
     };
-    for (index, bytes) in [whole(0), Bytes::from_static(b"?"), whole(2)].into_iter().enumerate() {
-        log.append(owner, index as u64, &bytes).expect("memory");
+    // The second hint cannot be decoded, and the third has a wrong checksum.
+    for (index, bytes) in (0_u64..).zip([whole(0), b"?".to_vec(), whole(1), whole(2)]) {
+        let key = Key::new(HINTS, [owner.get().to_be_bytes(), index.to_be_bytes()].concat());
+        let record = if index == 2 { bytes.into() } else { Location::from(&key).protect(&bytes) };
+        storage.write(&[Write::Record { key, record: Some(record) }]).expect("memory");
     }
-    let mut shelf = Shelf::new(Box::new(log), HintLimits::default()).expect("memory");
+    let mut hints = Hints::open(storage, HintLimits::default());
     let mut keys = Vec::new();
     for tick in 1..10 {
         let now = Time::from_millis(tick * 100);
-        for due in shelf.due(now, wall).expect("memory") {
+        for due in hints.due(now, wall) {
             keys.push(due.key);
-            shelf.replayed(now, due.id, Delivery::Done);
+            hints.queue.replayed(now, due.id, Delivery::Done);
         }
     }
     assert_eq!(keys, [hint(0).0, hint(2).0]);
-    assert!(shelf.is_empty());
+    assert!(hints.queue.is_empty());
 }
 
 /// Otherwise they could outlive tombstones.
 #[test]
 fn hints_stored_under_a_fast_clock_are_not_younger_than_later_ones() {
     let limits = HintLimits { life: Duration::from_secs(60), ..HintLimits::default() };
-    let mut shelf = shelf(limits);
+    let mut hints = Hints::new(limits);
     let wall = Time::from_millis(1_000_000);
     for (at, ahead) in [3600, 0, 30].into_iter().enumerate() {
         let (key, record) = hint(at as u64);
         let wall = wall + Duration::from_secs(ahead);
-        assert!(shelf.keep(wall, NodeId::new(1), &key, &record).expect("memory"));
+        assert!(hints.keep(wall, NodeId::new(1), &key, &record));
     }
-    shelf.due(Time::ZERO, wall + Duration::from_secs(61)).expect("memory");
-    assert_eq!(shelf.len(), 1);
+    hints.due(Time::ZERO, wall + Duration::from_secs(61));
+    assert_eq!(hints.queue.len(), 1);
 }
 
 /// A driver polls after each stored hint. If that scanned all hints, this test would take minutes.
 #[test]
 fn polling_skips_hints_that_are_not_due() {
-    let mut shelf = shelf(HintLimits { bytes_max: u64::MAX, ..HintLimits::default() });
+    let mut hints = Hints::new(HintLimits { bytes_max: u64::MAX, ..HintLimits::default() });
     let (owner, wall, record) = (NodeId::new(1), Time::from_millis(1_000_000), Bytes::from_static(b"record"));
     let mut due = 0;
     for at in 0..200_000 {
         let key = key(LATEST, &at.to_string());
-        assert!(shelf.keep(wall, owner, &key, &record).expect("memory"));
-        due += shelf.due(Time::from_millis(1), wall).expect("memory").len();
+        assert!(hints.keep(wall, owner, &key, &record));
+        due += hints.due(Time::from_millis(1), wall).len();
     }
-    assert_eq!((due, shelf.len()), (1, 200_000));
+    assert_eq!((due, hints.queue.len()), (1, 200_000));
 }
 
-#[cfg(feature = "wal")]
 #[test]
-fn hints_on_disk_survive_a_crash() {
-    use quorate_quorum::hints::HintsOnDisk;
-    use quorate_wal::simulated::CrashFates;
-    use quorate_wal::{Config, Log, SimulatedDisk};
-    let disk = SimulatedDisk::new(7);
-    let open = || {
-        let log = Log::with_disk(disk.clone(), Config::with_segment_bytes(16_384)).expect("it opens");
-        Shelf::new(Box::new(HintsOnDisk::new(log)) as Box<dyn HintLog>, HintLimits::default())
-            .expect("readable")
-    };
+fn synced_hints_survive_a_crash() {
+    let disk = SimulatedStorage::new(StoreId::new(1));
+    let open = || Hints::open(disk.clone(), HintLimits::default());
     let (owner, wall) = (NodeId::new(1), Time::from_millis(1_000_000));
     for round in 0..3 {
-        let mut shelf = open();
-        assert_eq!(shelf.len(), 10 * round);
+        let mut hints = open();
+        assert_eq!(hints.queue.len(), 10 * round);
         for at in 0..10 {
             let (key, record) = hint(at);
-            assert!(shelf.keep(wall, owner, &key, &record).expect("it is written"));
+            assert!(hints.keep(wall, owner, &key, &record));
         }
-        shelf.sync().expect("synced");
-        drop(shelf);
-        disk.crash(CrashFates::LoseAll);
+        hints.sync();
+        drop(hints);
+        disk.crash(0);
     }
-    let mut shelf = open();
+    let mut hints = open();
     let mut now = Time::ZERO;
-    while !shelf.is_empty() {
+    while !hints.queue.is_empty() {
         now += Duration::from_millis(100);
-        for due in shelf.due(now, wall).expect("readable") {
+        for due in hints.due(now, wall) {
             assert_eq!(due.record.len(), 1000);
-            shelf.replayed(now, due.id, Delivery::Done);
+            hints.queue.replayed(now, due.id, Delivery::Done);
         }
     }
     let (key, record) = hint(1);
-    assert!(shelf.keep(wall, owner, &key, &record).expect("it goes on from there"));
-    shelf.sync().expect("synced");
+    assert!(hints.keep(wall, owner, &key, &record));
+    hints.sync();
 }

@@ -16,7 +16,7 @@ pub mod shared;
 pub mod wire;
 
 #[cfg(feature = "driver")]
-pub use crate::backup::source::{HintSource, Source};
+pub use crate::backup::source::Source;
 #[cfg(feature = "driver")]
 pub use crate::backup::whole::{WholeEncoder, WholeFile};
 

@@ -1,20 +1,21 @@
-//! A hint log in a write-ahead log of its own.
+//! Imports the hints of a write-ahead log into the storage.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
-use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId, Outcome};
-use quorate_storage::StorageError;
+use quorate_storage::{KeyspaceId, Storage, StorageError};
 use quorate_wal::disk::{Directory, Disk};
-use quorate_wal::{Error, Log, StreamId};
+use quorate_wal::{Error, Log};
 
-use super::{HintLog, KeptHint};
+use super::stored::StoredHints;
 
-/// Durable hints in a write-ahead log, with one stream per target replica. Pass it to `Builder::hints`.
+/// The write-ahead log in which a node has kept its hints, to be imported into its storage. Pass it to
+/// `Builder::hints`.
 ///
-/// `Store::backup` includes them. Give a restored node a new, empty directory: the restored hints are in its
-/// storage. A node does not start on hints that were stored under another `ClusterId`.
+/// The node adds nothing to the log. After one start the log is empty, so the program can stop opening it, and
+/// its directory can be deleted. A node does not start on hints that were stored under another `ClusterId`.
 ///
 /// ```
 /// # let directory = tempfile::tempdir()?;
@@ -22,100 +23,83 @@ use super::{HintLog, KeptHint};
 /// let hints = quorate_quorum::hints::HintsOnDisk::open(data.join("hints"))?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-pub struct HintsOnDisk<D: Disk = Directory>(Log<D>);
+pub struct HintsOnDisk(Log<Directory>);
 
 impl HintsOnDisk {
-    /// Opens or creates a hint log in a dedicated directory.
+    /// Opens the log in its directory. A missing directory is created, and has no hints.
     ///
     /// # Errors
     ///
-    /// Fails if the log cannot be opened.
+    /// Fails if the log cannot be opened, or is damaged.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
-        Ok(Self(Log::open(path).map_err(|error| failed("opening", &error, Outcome::NotDone))?))
-    }
-}
-
-impl<D: Disk> HintsOnDisk<D> {
-    /// Uses an open log, which must hold nothing but hints.
-    pub const fn new(log: Log<D>) -> Self {
-        Self(log)
+        Log::open(path).map(Self).map_err(|error| failed("opening", &error, Outcome::NotDone))
     }
 
-    fn stored_cluster(&self) -> Result<Option<ClusterId>, StorageError> {
+    /// The cluster that the hints are for, or `None` if there are no hints or the log does not record it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log cannot be read.
+    pub fn cluster(&self) -> Result<Option<ClusterId>, StorageError> {
+        if self.0.streams().all(|stream| self.0.range(stream).is_empty()) {
+            return Ok(None);
+        }
         let stored =
             self.0.read_sealed(CLUSTER).map_err(|error| failed("reading", &error, Outcome::NotDone))?;
         Ok(stored.and_then(|id| id[..].try_into().ok()).map(u64::from_le_bytes).map(ClusterId::new))
     }
+
+    /// For custom drivers: moves the hints to the keyspace of a [`HintQueue`](super::HintQueue) that is not open
+    /// yet.
+    ///
+    /// First check the [`cluster`](Self::cluster), and that [`Node::new`](crate::protocol::Node::new) accepts the
+    /// storage. The log is emptied only after the storage has synced its hints.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log or the storage fails. After that or a crash, repeat the call: no hint is lost or doubled.
+    pub fn import(mut self, storage: &mut dyn Storage, keyspace: KeyspaceId) -> Result<(), StorageError> {
+        import(&mut self.0, storage, keyspace)
+    }
 }
 
-impl<D: Disk> HintLog for HintsOnDisk<D>
-where
-    Log<D>: Send + 'static,
-{
-    fn recover(&mut self) -> Result<Vec<KeptHint>, StorageError> {
-        let mut hints = Vec::new();
-        for stream in self.0.streams().collect::<Vec<_>>() {
-            let range = self.0.range(stream);
-            let found = self.0.read(stream, range.start, range.end, usize::MAX);
-            let found = found.map_err(|error| failed("reading", &error, Outcome::NotDone))?;
-            let hint = |(index, bytes)| KeptHint { owner: NodeId::new(stream.get()), index, bytes };
-            hints.extend(found.into_iter().map(hint));
+fn import<D: Disk>(
+    log: &mut Log<D>,
+    storage: &mut dyn Storage,
+    keyspace: KeyspaceId,
+) -> Result<(), StorageError> {
+    // The log has one stream for each target.
+    let streams = Vec::from_iter(log.streams());
+    if streams.is_empty() {
+        return Ok(());
+    }
+    let (mut stored, entries) = StoredHints::open(storage, keyspace)?;
+    // An interrupted import may have copied some of the hints.
+    let copied = BTreeSet::from_iter(entries.into_iter().map(|(owner, _, hint)| (owner, hint)));
+    for stream in &streams {
+        let owner = NodeId::new(stream.get());
+        let mut range = log.range(*stream);
+        while !range.is_empty() {
+            let page = log.read(*stream, range.start, range.end, PAGE_BYTES);
+            let page = page.map_err(|error| failed("reading", &error, Outcome::NotDone))?;
+            range.start = page.last().map_or(range.end, |(index, _)| index + 1);
+            for (_, hint) in page {
+                if !copied.contains(&(owner, hint.clone())) {
+                    stored.append(owner, stored.end(owner).unwrap_or(0), hint);
+                }
+            }
+            stored.flush(storage)?;
         }
-        Ok(hints)
     }
+    storage.sync()?;
 
-    fn append(&mut self, owner: NodeId, index: u64, hint: &Bytes) -> Result<(), StorageError> {
-        let stream = StreamId::new(owner.get());
-        self.0.append(stream, index, hint).map_err(|error| failed("writing", &error, Outcome::NotDone))
+    for stream in streams {
+        log.remove_stream(stream).map_err(|error| failed("writing", &error, Outcome::Unknown))?;
     }
-
-    fn read(&self, owner: NodeId, index: u64) -> Result<Option<Bytes>, StorageError> {
-        let found = self.0.read(StreamId::new(owner.get()), index, index + 1, usize::MAX);
-        let mut found = found.map_err(|error| failed("reading", &error, Outcome::NotDone))?;
-        Ok(found.pop().map(|(_, bytes)| bytes))
-    }
-
-    fn remove_before(&mut self, owner: NodeId, index: u64) -> Result<(), StorageError> {
-        let stream = StreamId::new(owner.get());
-        // An empty stream would continue at its next index, but the queue starts at a new one.
-        let removed = if index >= self.0.range(stream).end {
-            self.0.remove_stream(stream)
-        } else {
-            self.0.remove_prefix(stream, index)
-        };
-        removed.map_err(|error| failed("writing", &error, Outcome::NotDone))
-    }
-
-    fn sync(&mut self) -> Result<(), StorageError> {
-        self.0.commit().map_err(|error| failed("syncing", &error, Outcome::Unknown))
-    }
-
-    fn mark(&mut self) -> Result<(), StorageError> {
-        self.0.mark().map_err(|error| failed("syncing", &error, Outcome::Unknown))
-    }
-
-    fn cluster(&self) -> Result<Option<ClusterId>, StorageError> {
-        let has_hints = self.0.streams().any(|stream| !self.0.range(stream).is_empty());
-        if has_hints { self.stored_cluster() } else { Ok(None) }
-    }
-
-    fn set_cluster(&mut self, cluster: ClusterId) -> Result<(), StorageError> {
-        if self.stored_cluster()? == Some(cluster) {
-            return Ok(());
-        }
-        let written = self.0.write_sealed(CLUSTER, &cluster.get().to_le_bytes());
-        written.map_err(|error| failed("writing", &error, Outcome::Unknown))
-    }
+    log.commit().map_err(|error| failed("syncing", &error, Outcome::Unknown))
 }
 
-impl<D: Disk> Drop for HintsOnDisk<D> {
-    fn drop(&mut self) {
-        // A failure loses no hint.
-        let _ = self.0.mark();
-    }
-}
-
-impl<D: Disk> fmt::Debug for HintsOnDisk<D> {
+impl fmt::Debug for HintsOnDisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "HintsOnDisk({})", self.0.store_id())
     }
@@ -130,50 +114,85 @@ fn failed(doing: &'static str, error: &Error, outcome: Outcome) -> StorageError 
 
 /// The atomically replaced file with the cluster ID (8 bytes).
 const CLUSTER: &str = "cluster";
+/// About how many bytes of hints share one write.
+const PAGE_BYTES: usize = 1 << 20;
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::Time;
-    use quorate_storage::{Key, KeyspaceId};
+    use bytes::Bytes;
+    use quorate_core::StoreId;
+    use quorate_storage::SimulatedStorage;
     use quorate_wal::simulated::CrashFates;
-    use quorate_wal::{Config, SimulatedDisk};
+    use quorate_wal::{Config, SimulatedDisk, StreamId};
 
     use super::*;
-    use crate::hints::Shelf;
-    use crate::types::config::HintLimits;
+
+    const KEYSPACE: KeyspaceId = KeyspaceId::new(2);
+    const TARGETS: [u64; 3] = [1, 2, 3];
+
+    fn open(disk: &SimulatedDisk) -> Log<SimulatedDisk> {
+        Log::with_disk(disk.clone(), Config::with_segment_bytes(1 << 22)).unwrap()
+    }
+
+    /// Those of target 3 take more than one write.
+    fn logged(target: u64) -> Vec<Bytes> {
+        let length = if target == 3 { PAGE_BYTES / 2 + 1 } else { 1 };
+        (0..3).map(|byte| vec![byte; length].into()).collect()
+    }
+
+    /// A log with three hints for each target, and storage with an earlier one for target 1.
+    fn disks() -> (SimulatedDisk, SimulatedStorage) {
+        let disk = SimulatedDisk::new(1);
+        let mut log = open(&disk);
+        for target in TARGETS {
+            for (index, hint) in (7..).zip(logged(target)) {
+                log.append(StreamId::new(target), index, &hint).unwrap();
+            }
+        }
+        log.commit().unwrap();
+        let mut storage = SimulatedStorage::new(StoreId::new(1));
+        let (mut stored, _) = StoredHints::open(&mut storage, KEYSPACE).unwrap();
+        stored.append(NodeId::new(1), 40, "earlier".into());
+        stored.flush(&mut storage).and_then(|()| storage.sync()).unwrap();
+        (disk, storage)
+    }
+
+    /// Imports, loses all that was not synced, and checks that the storage alone has each hint once.
+    fn assert_imports(disk: &SimulatedDisk, mut storage: SimulatedStorage) {
+        import(&mut open(disk), &mut storage, KEYSPACE).unwrap();
+        disk.crash(CrashFates::LoseAll);
+        storage.crash(0);
+        assert_eq!(open(disk).streams().count(), 0);
+        let mut expected = vec![(1, Bytes::from("earlier"))];
+        for target in TARGETS {
+            expected.extend(logged(target).into_iter().map(|hint| (target, hint)));
+        }
+        let (_, entries) = StoredHints::open(&mut storage, KEYSPACE).unwrap();
+        assert!(entries.into_iter().map(|(owner, _, hint)| (owner.get(), hint)).eq(expected));
+    }
 
     #[test]
-    fn damage_to_the_last_hint_is_reported_after_a_shutdown_or_an_idle_crash() {
-        for crashes in [true, false] {
-            let disk = SimulatedDisk::new(1);
-            let open = || Log::with_disk(disk.clone(), Config::with_segment_bytes(4096));
-            let log: Box<dyn HintLog> = Box::new(HintsOnDisk::new(open().unwrap()));
-            #[cfg(feature = "driver")]
-            let log = {
-                use quorate_storage::internal::shared::SharedStorage;
-                let storage = quorate_storage::MemoryStorage::new(quorate_core::StoreId::new(1));
-                let storage = SharedStorage::new(Box::new(storage));
-                let stored = crate::hints::stored::HintsInStorage::new(storage, KeyspaceId::new(2));
-                crate::hints::shared::open(Some(log), stored).0
-            };
-            let mut shelf = Shelf::new(log, HintLimits::default()).unwrap();
-            let key = Key::new(KeyspaceId::new(1), "alice");
-            assert!(shelf.keep(Time::ZERO, NodeId::new(2), &key, &"1000".into()).unwrap());
-            shelf.sync().unwrap();
-            if crashes {
-                for now in [100, 200].map(Time::from_millis) {
-                    shelf.due(now, now).unwrap();
-                }
-                disk.crash(CrashFates::LoseAll);
+    fn an_import_that_crashes_after_any_write_loses_and_doubles_no_hint() {
+        for kept in 0.. {
+            let (disk, mut storage) = disks();
+            storage.fail_next_sync();
+            import(&mut open(&disk), &mut storage, KEYSPACE).unwrap_err();
+            let written = storage.unsynced();
+            assert!(written > TARGETS.len());
+            storage.crash(kept);
+            disk.crash(CrashFates::LoseAll);
+            assert_imports(&disk, storage);
+            // With all writes kept, this was the crash between the sync and the trim.
+            if kept == written {
+                break;
             }
-            drop(shelf);
-            for name in disk.names() {
-                if let Some(at) = disk.contents(&name).unwrap().windows(5).position(|bytes| bytes == b"alice")
-                {
-                    disk.flip_bit(&name, at as u64 * 8);
-                }
-            }
-            assert!(open().is_err_and(|error| error.to_string().contains("damaged")), "{crashes}");
         }
+    }
+
+    #[test]
+    fn a_second_import_adds_nothing() {
+        let (disk, storage) = disks();
+        assert_imports(&disk, storage.clone());
+        assert_imports(&disk, storage);
     }
 }

@@ -11,8 +11,8 @@ use crate::types::envelope::control::{Control, Report};
 use crate::types::message::Epoch;
 
 impl Node {
-    /// Tells the node the [length of its hint queue](crate::hints::Shelf::len). Call it about as often as
-    /// [`Shelf::due`](crate::hints::Shelf::due).
+    /// Tells the node the [length of its hint queue](crate::hints::HintQueue::len). Call it about as often as
+    /// [`HintQueue::due`](crate::hints::HintQueue::due).
     pub fn report_hints(&mut self, queued: usize) {
         self.handoff.set_queued(queued);
     }

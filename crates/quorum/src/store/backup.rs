@@ -55,7 +55,7 @@ impl Store {
     }
 
     fn backed_up_keyspaces(&self) -> Vec<KeyspaceId> {
-        let Shared { source, keyspaces, hint_keyspace, .. } = &*self.0;
-        keyspaces.keys().copied().chain(source.hints.is_none().then_some(*hint_keyspace)).collect()
+        let Shared { keyspaces, hint_keyspace, .. } = &*self.0;
+        keyspaces.keys().copied().chain([*hint_keyspace]).collect()
     }
 }

@@ -17,12 +17,12 @@ use quorate_storage::io::WriteId;
 use quorate_storage::{Key, Storage, StorageError, Write};
 
 use super::host::StoreHost;
-use crate::hints::{Due, Shelf};
+use crate::hints::{Due, HintQueue};
 use crate::types::io::{HintId, Input, Output};
 
 pub(super) struct Disk {
     storage: Box<dyn Storage>,
-    hint_queue: Shelf,
+    hint_queue: HintQueue,
     /// The node's time and the wall clock, from the last [`Job::Hints`].
     now: Time,
     wall: Time,
@@ -93,7 +93,7 @@ pub(crate) enum Job {
 }
 
 impl Disk {
-    pub(super) fn new(storage: Box<dyn Storage>, hint_queue: Shelf) -> Self {
+    pub(super) fn new(storage: Box<dyn Storage>, hint_queue: HintQueue) -> Self {
         let shared = Shared::default();
         shared.hints.lock().queued = hint_queue.len();
         Self { storage, hint_queue, now: Time::ZERO, wall: Time::ZERO, removed: 0, postponed: None, shared }
@@ -113,7 +113,7 @@ impl Disk {
                 self.now = now;
                 self.wall = wall;
                 run.has_changed_hints = true;
-                replay_hints(&mut self.hint_queue, now, wall, &mut self.removed, |input| {
+                replay_hints(&mut self.hint_queue, storage, now, wall, &mut self.removed, |input| {
                     run.inputs.push(input)
                 });
             }
@@ -135,10 +135,10 @@ impl Disk {
                 run.inputs.push(Input::Scanned { id, scanned });
             }
             Job::Output(Output::KeepHint { id, owner, key, record }) => {
-                let kept = self.hint_queue.keep(self.wall, owner, &key, &record);
+                let kept = self.hint_queue.keep(storage, self.wall, owner, &key, &record);
                 run.hints.push((id, log_hint_failure(kept).unwrap_or(false)));
                 run.has_changed_hints = true;
-                // Hints in the storage share the sync of the records.
+                // The hints share the sync of the records.
                 run.must_sync = true;
             }
             Job::Output(Output::Replayed { id, delivered }) => {
@@ -186,13 +186,14 @@ impl quorate_driver::Storage<StoreHost> for Disk {
 
         run.unwritten.write_to(self.storage.as_mut())?;
         let has_hints = !run.hints.is_empty();
-        let is_flushed = has_hints && log_hint_failure(self.hint_queue.flush()).is_some();
+        let is_flushed =
+            has_hints && log_hint_failure(self.hint_queue.flush(self.storage.as_mut())).is_some();
         if let Some(newest) = run.newest {
             self.storage.sync()?;
             done(Input::Persisted(newest));
         }
-        // After a failure of the hint log, the node continues without hints.
-        let is_synced = is_flushed && log_hint_failure(self.hint_queue.sync()).is_some();
+        // After a failure of the hint queue, the node continues without hints.
+        let is_synced = is_flushed && log_hint_failure(self.hint_queue.sync(self.storage.as_mut())).is_some();
         if run.has_changed_hints {
             self.count_hints(run.hints.iter().filter(|(_, kept)| !(*kept && is_synced)).count());
         }
@@ -203,7 +204,7 @@ impl quorate_driver::Storage<StoreHost> for Disk {
     }
 
     fn blocks(&self) -> bool {
-        (self.storage.blocks() || self.hint_queue.blocks()) && !quorate_driver::simulation::is_active()
+        self.storage.blocks() && !quorate_driver::simulation::is_active()
     }
 }
 
@@ -250,15 +251,23 @@ impl SharedHintCounts {
 
 /// Passes the hints that are due to the node. `removed` is the number of delivered and expired hints whose
 /// removal was synced.
-fn replay_hints(queue: &mut Shelf, now: Time, wall: Time, removed: &mut u64, mut done: impl FnMut(Input)) {
+fn replay_hints(
+    queue: &mut HintQueue,
+    storage: &mut dyn Storage,
+    now: Time,
+    wall: Time,
+    removed: &mut u64,
+    mut done: impl FnMut(Input),
+) {
     let expired_before = queue.expired();
-    for Due { id, owner, key, record } in log_hint_failure(queue.due(now, wall)).unwrap_or_default() {
+    for Due { id, owner, key, record } in log_hint_failure(queue.due(storage, now, wall)).unwrap_or_default()
+    {
         done(Input::Replay { id, owner, key, record });
     }
     let expired = queue.expired();
     if *removed != expired + queue.delivered() {
         *removed = expired + queue.delivered();
-        log_hint_failure(queue.sync());
+        log_hint_failure(queue.sync(storage));
     }
     // Warn each time that the count doubles.
     if expired.checked_ilog2() > expired_before.checked_ilog2() {
@@ -269,10 +278,10 @@ fn replay_hints(queue: &mut Shelf, now: Time, wall: Time, removed: &mut u64, mut
     }
 }
 
-/// Logs a failure of the hint log, which does not stop the node.
+/// Logs a failure of the hint queue, which does not stop the node.
 fn log_hint_failure<T>(result: Result<T, StorageError>) -> Option<T> {
     result
-        .inspect_err(|error| tracing::warn!(target: LOG_TARGET, %error, "hint log failed; hints may be lost, check its disk"))
+        .inspect_err(|error| tracing::warn!(target: LOG_TARGET, %error, "storing hints failed, so hints may be lost; check the disk"))
         .ok()
 }
 

@@ -16,7 +16,8 @@ use quorate_storage::{KeyspaceId, Storage};
 use quorate_transport::{ProtocolId, Transport};
 
 use super::{Detector, Store};
-use crate::hints::HintLog;
+#[cfg(feature = "wal")]
+use crate::hints::HintsOnDisk;
 use crate::types::config::{Config, Seed};
 use crate::types::io::Event;
 
@@ -37,7 +38,8 @@ pub struct Builder {
     client_protocol: Option<ProtocolId>,
     wall: Box<dyn TimeSource + Send>,
     liveness: Option<Detector>,
-    hints: Option<Box<dyn HintLog>>,
+    #[cfg(feature = "wal")]
+    hint_log: Option<HintsOnDisk>,
     retired: Vec<KeyspaceId>,
     seed: Option<Seed>,
     /// If the node changes the members by itself: the highest replication factor to which it rises.
@@ -54,7 +56,7 @@ pub struct Builder {
 /// # Starting
 impl Store {
     /// For most programs: returns a builder, which takes a seed and optional components such as a failure
-    /// detector or a hint log.
+    /// detector.
     ///
     /// ```
     /// use std::{error::Error, sync::Arc};
@@ -80,7 +82,8 @@ impl Store {
             client_protocol: None,
             wall: Box::new(WallSource::new()),
             liveness: None,
-            hints: None,
+            #[cfg(feature = "wal")]
+            hint_log: None,
             retired: Vec::new(),
             seed: None,
             autopilot: None,
@@ -255,12 +258,15 @@ impl Builder {
         self
     }
 
-    /// Sets the log for hinted handoff. Stores cannot share a log.
+    /// Has the start move the hints of a write-ahead log into the storage, where the node keeps all its hints.
     ///
-    /// By default, hints are kept in the storage, in a keyspace that the application does not use.
+    /// The start checks that the log is this cluster's, copies its hints, syncs the storage, and then empties the
+    /// log. A start that is refused or crashes loses no hint.
+    #[cfg(feature = "wal")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "wal")))]
     #[must_use]
-    pub fn hints(mut self, hints: impl HintLog) -> Self {
-        self.hints = Some(Box::new(hints));
+    pub fn hints(mut self, log: HintsOnDisk) -> Self {
+        self.hint_log = Some(log);
         self
     }
 

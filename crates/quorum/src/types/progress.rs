@@ -10,7 +10,7 @@ use crate::types::io::Event;
 /// The progress of hinted handoff, repair and state transfer on one node. Totals count from the node's start.
 ///
 /// A sans-IO [`Node`](crate::protocol::Node) reports zero hints, because its driver holds them in a
-/// [`Shelf`](crate::hints::Shelf).
+/// [`HintQueue`](crate::hints::HintQueue).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Progress {

@@ -78,6 +78,7 @@ async fn a_cluster_adopts_a_name_with_its_hints_after_a_mistyped_one() {
     write_keys(&one, Level::ONE).await;
     settle().await;
     one.shutdown().await;
+    move_hints_to_log(&disks[0], directory.path());
     let one = start(&named("ordres")).await.unwrap();
     settle().await;
     one.shutdown().await;

@@ -1,10 +1,13 @@
 //! Hinted handoff with dead fallback nodes, full disks and long outages.
 
+use bytes::Bytes;
 use quorate_clocks::source::ManualSource;
+use quorate_quorum::config::HintLimits;
+use quorate_quorum::hints::HintQueue;
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::level::Sloppy;
 use quorate_quorum::protocol::{Action, Done};
-use quorate_storage::Key;
+use quorate_storage::{Key, Recovered, Scanned, StorageError, Write};
 use quorate_test_support::warnings::Warnings;
 
 use super::*;
@@ -50,24 +53,47 @@ async fn expired_hints_are_logged() {
     assert_eq!(store.progress().hints_expired, 20);
 }
 
-#[cfg(feature = "wal")]
+/// Storage with room for a number of writes.
+struct Limited {
+    storage: SimulatedStorage,
+    room: usize,
+}
+
+impl Storage for Limited {
+    fn recover(&self) -> Result<Recovered, StorageError> {
+        self.storage.recover()
+    }
+
+    fn get(&self, key: &Key) -> Result<Option<Bytes>, StorageError> {
+        self.storage.get(key)
+    }
+
+    fn scan(&self, keyspace: KeyspaceId, from: &[u8], bytes_max: usize) -> Result<Scanned, StorageError> {
+        self.storage.scan(keyspace, from, bytes_max)
+    }
+
+    fn write(&mut self, batch: &[Write]) -> Result<(), StorageError> {
+        self.room = self.room.checked_sub(batch.len()).ok_or(StorageError::Full)?;
+        self.storage.write(batch)
+    }
+
+    fn sync(&mut self) -> Result<(), StorageError> {
+        self.storage.sync()
+    }
+}
+
 #[test]
 fn hints_pause_on_a_full_disk_and_resume_when_it_has_room() {
-    use quorate_quorum::config::HintLimits;
-    use quorate_quorum::hints::{HintsOnDisk, Shelf};
-    use quorate_wal::{Config, Log, SimulatedDisk};
-    let disk = SimulatedDisk::new(1);
-    disk.set_capacity(Some(32 << 10));
-    let log = Log::with_disk(disk.clone(), Config::with_segment_bytes(4096)).unwrap();
-    let mut shelf = Shelf::new(Box::new(HintsOnDisk::new(log)), HintLimits::default()).unwrap();
-    let mut keep = || {
-        let kept = shelf.keep(Time::ZERO, NodeId::new(1), &key(LATEST, "k"), &vec![0; 500].into());
-        (kept.unwrap(), shelf.sync().is_ok())
+    let mut storage = Limited { storage: disk(1), room: 50 };
+    let mut queue = HintQueue::open(&mut storage, KeyspaceId::new(9), HintLimits::default()).unwrap();
+    let mut keep = |storage: &mut Limited| {
+        let kept = queue.keep(storage, Time::ZERO, NodeId::new(1), &key(LATEST, "k"), &vec![0; 500].into());
+        (kept.unwrap(), queue.sync(storage).is_ok())
     };
-    assert!((0..100).any(|_| keep() == (true, false)), "the disk fills up");
-    assert_eq!(keep(), (false, false));
-    disk.set_capacity(None);
-    assert_eq!(keep(), (true, true));
+    assert!((0..100).any(|_| keep(&mut storage) == (true, false)), "the disk fills up");
+    assert_eq!(keep(&mut storage), (false, false));
+    storage.room = 50;
+    assert_eq!(keep(&mut storage), (true, true));
 }
 
 #[tokio::test(start_paused = true)]

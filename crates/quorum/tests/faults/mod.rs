@@ -177,3 +177,24 @@ fn copy(disk: &SimulatedStorage) -> SimulatedStorage {
     copy.write(&batch).and_then(|()| copy.sync()).expect("writable");
     copy
 }
+
+/// Moves a stopped node's hints to a write-ahead log of cluster 1, as if the node had kept them there.
+#[cfg(feature = "wal")]
+fn move_hints_to_log(disk: &SimulatedStorage, directory: &std::path::Path) {
+    use quorate_storage::internal::checksum::Location;
+    use quorate_storage::{Key, Write};
+    let keyspace = KeyspaceId::new(0xffff_ff48);
+    let mut disk = disk.clone();
+    let mut log = quorate_wal::Log::open(directory).expect("it opens");
+    let hints = disk.scan(keyspace, &[], usize::MAX).expect("readable").records;
+    assert!(!hints.is_empty());
+    for (name, stored) in hints {
+        let place = u128::from_be_bytes(name[..].try_into().expect("a target and an index"));
+        let key = Key::new(keyspace, name);
+        let hint = Location::from(&key).verify(&stored).expect("intact");
+        log.append(quorate_wal::StreamId::new((place >> 64) as u64), place as u64, &hint).expect("writable");
+        disk.write(&[Write::Record { key, record: None }]).expect("writable");
+    }
+    log.write_sealed("cluster", &1_u64.to_le_bytes()).and_then(|()| log.commit()).expect("writable");
+    disk.sync().expect("writable");
+}

@@ -4,7 +4,6 @@ use std::time::SystemTime;
 
 use quorate_clocks::WallSource;
 use quorate_clocks::source::TimeSource;
-use quorate_quorum::hints::{HintLog, HintsInMemory};
 use quorate_quorum::level::Sloppy;
 use quorate_storage::backup::BackupInfo;
 use quorate_storage::backup::restore;
@@ -159,7 +158,8 @@ async fn a_backup_from_before_a_view_change_catches_up_first() {
 }
 
 /// The only copy of each write is a hint on node 2.
-async fn hints_come_back<L: HintLog>(mut log: impl FnMut() -> L, restores_with_log: bool) {
+#[tokio::test(start_paused = true)]
+async fn hints_are_restored() {
     let config = |node| Config {
         strategy: Box::new(|_: &Key, all: &[Member], _: usize, owners: &mut Vec<NodeId>| {
             owners.push(all[0].node)
@@ -167,13 +167,13 @@ async fn hints_come_back<L: HintLog>(mut log: impl FnMut() -> L, restores_with_l
         ..found(node, &View::new(1, members(1..=2)))
     };
     let (mut disks, wall) = (vec![disk(1), disk(2)], Network::new().wall);
-    // The second backup has hints in both the storage and the log.
+    // The second backup has both restored and new hints.
     for (round, keys) in [(1, 0..KEYS / 2), (2, KEYS / 2..KEYS)] {
         let network = Network { wall, ..network(1) };
         let mut two = config(2);
         two.hints.bytes_per_second = 1024;
         let one = network.start(&disks[0], config(1)).await;
-        let two = network.builder(&disks[1], two).hints(log()).start().await.expect("it starts");
+        let two = network.start(&disks[1], two).await;
         tokio::try_join!(one.filled(), two.filled()).expect("they run");
         network.links.isolate(NodeId::new(1));
         for key in keys {
@@ -188,34 +188,16 @@ async fn hints_come_back<L: HintLog>(mut log: impl FnMut() -> L, restores_with_l
     assert!(records(&disks[0]) < KEYS / 2);
     let network = Network { wall, ..network(1) };
     let one = network.start(&disks[0], config(1)).await;
-    let two = network.builder(&disks[1], config(2));
-    let two = if restores_with_log { two.hints(log()) } else { two }.start().await.expect("it starts");
+    let two = network.start(&disks[1], config(2)).await;
     settle().await;
     assert_keys(&one).await;
     two.shutdown().await;
     assert_eq!(network.start(&disks[1], config(2)).await.progress().hints_queued, 0);
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_hints_of_any_log_are_restored() {
-    hints_come_back(HintsInMemory::new, true).await;
-    hints_come_back(HintsInMemory::new, false).await;
-}
-
 #[cfg(feature = "wal")]
 #[tokio::test(start_paused = true)]
-async fn the_hints_on_disk_are_restored() {
-    let (directory, mut logs) = (tempfile::tempdir().unwrap(), 0..);
-    let log = || {
-        quorate_quorum::hints::HintsOnDisk::open(directory.path().join(logs.next().unwrap().to_string()))
-            .unwrap()
-    };
-    hints_come_back(log, true).await;
-}
-
-#[cfg(feature = "wal")]
-#[tokio::test(start_paused = true)]
-async fn hints_on_disk_are_replayed_once_and_only_in_their_cluster() {
+async fn hints_on_disk_are_imported_once_and_only_by_their_node_and_cluster() {
     let (directory, production) = (tempfile::tempdir().unwrap(), network(1));
     let start = async |network: &Network, disk: &SimulatedStorage| {
         let hints = quorate_quorum::hints::HintsOnDisk::open(directory.path()).unwrap();
@@ -231,13 +213,20 @@ async fn hints_on_disk_are_replayed_once_and_only_in_their_cluster() {
     settle().await;
     let (backup, _) = restored(&one, 11).await;
     one.shutdown().await;
+    move_hints_to_log(&disks[0], directory.path());
+    assert_eq!(invalid_field(start(&network(1), &disks[2]).await).as_deref(), Some("node"));
     assert_eq!(invalid_field(start(&network(2), &disk(21)).await).as_deref(), Some("hints"));
     assert_eq!(invalid_field(start(&network(1), &backup).await).as_deref(), Some("hints"));
 
     let one = start(&production, &disks[0]).await.unwrap();
     assert_eq!(one.progress().hints_queued, KEYS);
+    one.shutdown().await;
+    disks[0].crash(0);
+    let one = production.start(&disks[0], config(1, &view(3))).await;
+    assert_eq!(one.progress().hints_queued, KEYS, "the storage has them");
     let _three = production.start(&disks[2], config(3, &view(3))).await;
     settle().await;
+    assert_eq!(one.progress().hints_delivered, KEYS as u64);
     one.shutdown().await;
     assert!(start(&network(2), &disk(22)).await.is_ok(), "no hint is left");
 }

@@ -1,13 +1,10 @@
 //! A disk with records, metadata and hints.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
 
-use bytes::Bytes;
-use quorate_core::{NodeId, Rng, StoreId};
-use quorate_quorum::hints::{HintLog, HintsInMemory, KeptHint};
+use quorate_core::{Rng, StoreId};
 use quorate_storage::io::WriteId;
-use quorate_storage::{Recovered, StateName, StorageError, Write};
+use quorate_storage::{MemoryStorage, Recovered, StateName, Write};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cluster::Disk as Contents;
@@ -19,42 +16,15 @@ pub(crate) struct Disk {
     pub(crate) durable: Contents,
     pub(crate) seen: Contents,
     pub(crate) writes: VecDeque<(WriteId, Vec<Write>)>,
-    pub(crate) hints: HintsOnDisk,
-}
-
-/// Hints that survive a crash of the process.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct HintsOnDisk(Arc<Mutex<HintsInMemory>>);
-
-impl HintsOnDisk {
-    fn lock(&self) -> std::sync::MutexGuard<'_, HintsInMemory> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl HintLog for HintsOnDisk {
-    fn recover(&mut self) -> Result<Vec<KeptHint>, StorageError> {
-        self.lock().recover()
-    }
-    fn append(&mut self, owner: NodeId, index: u64, hint: &Bytes) -> Result<(), StorageError> {
-        self.lock().append(owner, index, hint)
-    }
-    fn read(&self, owner: NodeId, index: u64) -> Result<Option<Bytes>, StorageError> {
-        self.lock().read(owner, index)
-    }
-    fn remove_before(&mut self, owner: NodeId, index: u64) -> Result<(), StorageError> {
-        self.lock().remove_before(owner, index)
-    }
-    fn sync(&mut self) -> Result<(), StorageError> {
-        Ok(())
-    }
+    /// Each hint is durable at once.
+    pub(crate) hints: MemoryStorage,
 }
 
 impl Disk {
     pub(crate) fn new(rng: &mut Rng) -> Self {
         let store = StoreId::new(u128::from(rng.next_u64()) << 64 | u128::from(rng.next_u64()));
         let (durable, seen) = (Contents::default(), Contents::default());
-        Self { store, durable, seen, writes: VecDeque::new(), hints: HintsOnDisk::default() }
+        Self { store, durable, seen, writes: VecDeque::new(), hints: MemoryStorage::new(store) }
     }
 
     /// Loses all but some of the first unsynced batches.
@@ -68,7 +38,7 @@ impl Disk {
 
     /// What a snapshot of the volume would hold.
     pub(crate) fn copy(&self) -> Self {
-        let hints = HintsOnDisk(Arc::new(Mutex::new(self.hints.lock().clone())));
+        let hints = self.hints.clone();
         let (durable, seen) = (self.durable.clone(), self.durable.clone());
         Self { store: self.store, durable, seen, writes: VecDeque::new(), hints }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, Rng, Time};
 use quorate_quorum::error::Error;
-use quorate_quorum::hints::{Due, Shelf};
+use quorate_quorum::hints::{Due, HintQueue};
 use quorate_quorum::procedure::{Procedure, ProcedureId};
 use quorate_quorum::protocol::{Input, Message, Node as Replica, Operation, OperationId, Output, Success};
 use quorate_quorum::{View, wire};
@@ -15,7 +15,7 @@ use quorate_sim::faults::DiskPromise;
 use quorate_sim::node::{Start, WallClock};
 use quorate_sim::{Action, Event, Node, Violation};
 use quorate_storage::io::WriteId;
-use quorate_storage::{Key, Storage};
+use quorate_storage::{Key, KeyspaceId, Storage};
 
 use super::disk::Disk;
 use super::journal::JournaledFile;
@@ -32,7 +32,7 @@ pub(crate) struct Host {
     disk: Disk,
     /// It has the same contents as `disk`.
     file: Option<JournaledFile>,
-    shelf: Shelf,
+    hint_queue: HintQueue,
     wall: WallClock,
     rng: Rng,
     board: Board,
@@ -119,8 +119,8 @@ impl Host {
         let mut core = Replica::new(config, recovered, BootId::new(rng.next_u64()), rng.next_u64(), now)
             .map_err(|error| broken(error.to_string()))?;
         core.lower_caps(options.cap_max);
-        let shelf =
-            Shelf::new(Box::new(disk.hints.clone()), limits).map_err(|error| broken(error.to_string()))?;
+        let hint_queue = HintQueue::open(&mut disk.hints, KeyspaceId::new(0), limits)
+            .map_err(|error| broken(error.to_string()))?;
         let mut actions = VecDeque::new();
         if mounted != Mounted::Own {
             actions.push_back(Action::After { delay: Duration::from_millis(700), task: Task::Stop });
@@ -131,7 +131,7 @@ impl Host {
             core,
             disk,
             file,
-            shelf,
+            hint_queue,
             wall,
             rng,
             board,
@@ -155,7 +155,7 @@ impl Host {
     }
 
     pub(crate) fn has_hints(&self) -> bool {
-        !self.shelf.is_empty()
+        !self.hint_queue.is_empty()
     }
 
     pub(crate) fn records(&self) -> &BTreeMap<Key, Bytes> {
@@ -188,10 +188,12 @@ impl Host {
         if self.options.losses > 0 && !self.is_stranger && self.rng.chance(30_000) {
             self.board.notes().back_up(self.core.status().node, &self.disk);
         }
-        for Due { id, owner, key, record } in self.shelf.due(self.now, wall).unwrap_or_default() {
+        for Due { id, owner, key, record } in
+            self.hint_queue.due(&mut self.disk.hints, self.now, wall).unwrap_or_default()
+        {
             self.input(Input::Replay { id, owner, key, record });
         }
-        self.core.report_hints(self.shelf.len());
+        self.core.report_hints(self.hint_queue.len());
         if let Some(file) = &self.file {
             // A health check moves records out of the journal. It also syncs, which the model would miss.
             if self.disk.writes.is_empty() && self.rng.chance(50_000) {
@@ -250,10 +252,13 @@ impl Host {
                 self.read(Input::Scanned { id, scanned });
             }
             Output::KeepHint { id, owner, key, record } => {
-                let kept = self.shelf.keep(self.wall(), owner, &key, &record).unwrap_or(false);
+                let wall = self.wall();
+                let kept =
+                    self.hint_queue.keep(&mut self.disk.hints, wall, owner, &key, &record).unwrap_or(false);
+                self.hint_queue.sync(&mut self.disk.hints).expect("it is in memory");
                 self.input(Input::HintKept { id, kept });
             }
-            Output::Replayed { id, delivered } => self.shelf.replayed(self.now, id, delivered),
+            Output::Replayed { id, delivered } => self.hint_queue.replayed(self.now, id, delivered),
             Output::Reply { .. } if self.is_stranger => {}
             Output::Reply { id, result } => {
                 self.board.notes().answers.push((id, result.map_err(|failure| failure.error)));

@@ -1,9 +1,7 @@
 //! Copies a running node's storage.
 
 use std::io::{self, BufWriter};
-use std::panic::RefUnwindSafe;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,15 +26,6 @@ pub struct Source {
     pub local: NodeIdentity,
     /// Its storage.
     pub storage: WeakStorage,
-    /// The hint log, unless it is the one in the storage.
-    pub hints: Option<Arc<dyn HintSource>>,
-}
-
-/// A hint log outside the storage.
-pub trait HintSource: Send + Sync + RefUnwindSafe {
-    /// Passes on the writes that put the hints into restored storage, and returns whether it got all hints.
-    fn export(&self, write: &mut dyn FnMut(&[Write]) -> Result<(), BackupError>)
-    -> Result<bool, BackupError>;
 }
 
 /// What a replication style puts into a backup.
@@ -48,7 +37,7 @@ struct Contents {
 }
 
 impl Source {
-    /// Copies the metadata, the listed keyspaces and the hints to a new file.
+    /// Copies the metadata and the listed keyspaces to a new file.
     pub async fn backup(
         &self,
         style: Tenant,
@@ -123,16 +112,13 @@ impl Backup {
         let was_caught_up = (contents.is_caught_up)(&recovered);
         batch.extend(recovered.states.into_iter().map(|(name, value)| Write::State { name, value }));
         writer.batch(&batch).map_err(&failed)?;
-        let has_all_hints = match &self.source.hints {
-            Some(hints) => hints.export(&mut |batch| writer.batch(batch).map_err(&failed))?,
-            None => true,
-        };
         let NodeIdentity { cluster, node, .. } = self.source.local;
         let style = contents.style;
-        if !(was_caught_up && has_all_hints) {
-            tracing::warn!(target: LOG_TARGET, %node, was_caught_up, has_all_hints, "the backup {} is incomplete", path.display());
+        if !was_caught_up {
+            tracing::warn!(target: LOG_TARGET, %node, was_caught_up, "the backup {} is incomplete", path.display());
         }
-        let description = Description { cluster, node, since_epoch, style, was_caught_up, has_all_hints };
+        let description =
+            Description { cluster, node, since_epoch, style, was_caught_up, has_all_hints: true };
         writer.finish(description).map_err(&failed)
     }
 

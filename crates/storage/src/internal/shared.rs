@@ -1,4 +1,4 @@
-//! Lets a running node share its storage with an online backup and the hint log.
+//! Lets a running node share its storage with an online backup.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 

@@ -49,20 +49,21 @@ impl Builder {
     /// 1. The settings are checked first, because the search for the cluster can take long.
     /// 2. The storage comes before the view. A stored view lets the node restart while the others are down.
     /// 3. The sizes depend on the replication factor of that view.
-    /// 4. The node is built before its protocols are registered, so a node that refuses its storage receives
-    ///    no message.
+    /// 4. The node is built before its hints are opened and its protocols are registered, so a node that refuses
+    ///    its storage has changed nothing and receives no message.
     /// 5. The task is spawned last. No error can follow that, so a failed or cancelled start leaves nothing
     ///    running.
     pub(super) async fn recover_and_start(mut self) -> Result<Store, StartError> {
         driver::check_node(&*self.transport, self.config.node)?;
         self.check_seed()?;
-        let Recovery { metadata, storage } = self.recover_storage().await?;
+        let Recovery { metadata, cluster, used_keyspaces } = self.recover_storage().await?;
         let enrolment = self.enrolment();
         // The search replaces the configured view with the cluster's.
         let replicas_wanted = self.autopilot.map(|_| self.config.view.replicas);
         let found = self.find_view(&metadata, enrolment.as_ref()).await?;
         self.check_sizes()?;
         let core = self.build_node(metadata, found)?;
+        let storage = self.open_storage(cluster, used_keyspaces).await?;
         let driver = driver::builder::<StoreHost>(self.config.node, self.config.operations_max);
         let server = Arc::new(Server::default());
         let protocols = self.register_protocols(driver.inbox(), &server)?;

@@ -145,7 +145,7 @@ impl<C: Hosted> Running<C> {
         let shared = SharedStorage::new(storage);
         let published = host.publisher.observer();
         let readiness = host.readiness.subscribe();
-        let source = Source { local, storage: shared.downgrade(), hints: None };
+        let source = Source { local, storage: shared.downgrade() };
         let stop_checks = host.stop_checks.mailbox().clone();
         Ok(Self {
             driver: builder.start(core, host, shared),

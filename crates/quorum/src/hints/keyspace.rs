@@ -9,21 +9,17 @@ use quorate_storage::error::{InvalidConfig, StartError};
 use quorate_storage::internal::checksum::Location;
 use quorate_storage::{Key, KeyspaceId, Storage, Write};
 
-use super::protected;
+use super::stored::{MARKER, protected};
 use crate::types::config::Config;
 
 const USUAL: KeyspaceId = KeyspaceId::new(0xffff_ff48);
 const SPARE: KeyspaceId = KeyspaceId::new(0xff48_494e);
 
-/// The key of an empty entry in [`SPARE`]. It keeps the hints there after the application has retired its
-/// keyspace, whose records stay in the storage.
-pub(super) const MARKER: &[u8] = b"moved";
-
 /// Returns the hints' keyspace, and moves the stored hints there if the application is about to take theirs.
 ///
 /// `stored` are the application's keyspaces of which the storage holds records.
 pub(crate) fn choose(
-    storage: &mut impl Storage,
+    storage: &mut dyn Storage,
     config: &Config,
     stored: &BTreeSet<KeyspaceId>,
 ) -> Result<KeyspaceId, StartError> {
