@@ -27,12 +27,11 @@ fn view(nodes: u64) -> View {
 async fn store() {
     with_metrics("quorum", async {
         let store = start(&MemoryNetwork::new(ClusterId::new(1)), 1, view(1), Start::Found).await;
-        let change_the_view = async || store.change(store.view().joint([Member::from(1)])).await.unwrap();
-        let change_and_abort = async || {
-            change_the_view().await;
-            store.change(store.view().abort()).await.unwrap();
+        let change_the_view = async || {
+            let replicas = if store.view().replicas == 3 { 2 } else { 3 };
+            store.set_replicas(replicas).await.unwrap();
         };
-        check_lag(&store, change_and_abort).await;
+        check_lag(&store, &change_the_view).await;
         check(&store, change_the_view).await;
     })
     .await;

@@ -263,11 +263,6 @@ impl Node {
 
 #[cfg(feature = "driver")]
 impl Node {
-    /// The result of submitting a view `waited` ago, once there is one.
-    pub(crate) fn view_outcome(&self, view: &View, waited: std::time::Duration) -> Option<Result<(), Error>> {
-        self.membership.outcome(&self.cx, &self.peers, view, waited)
-    }
-
     pub(crate) fn unstored_hints(&self) -> usize {
         self.handoff.unstored()
     }
@@ -331,6 +326,7 @@ impl Core for Node {
             }
             Input::HintKept { id, kept } => self.handoff.stored(cx, id, kept),
             Input::Replay { id, owner, key, record } => self.handoff.replay(cx, id, owner, &key, record),
+            #[cfg(any(test, feature = "testing"))]
             Input::View(view) => self.submit_view(view),
             Input::Forsake(node) => self.forsake(node),
             Input::Suspicion { node, suspected } => {

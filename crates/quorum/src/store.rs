@@ -27,8 +27,6 @@ pub(crate) mod export;
 mod backup;
 mod verify;
 
-mod members;
-
 mod address_book;
 mod commands;
 mod conflicts;

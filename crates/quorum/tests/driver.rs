@@ -335,21 +335,15 @@ async fn invalid_input_is_rejected_immediately() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_change_from_the_reported_view() {
+async fn a_change_of_the_members_shows_in_the_view() {
     let cluster = StoreCluster::of(3).await;
     let store = cluster.store(1);
     assert_eq!(store.view().epoch, 1);
-    let joint = store.view().joint([1, 2].map(|node| Member::new(NodeId::new(node))));
-    store.change(joint.clone()).await.expect("it follows");
-    store.change(joint.complete()).await.expect("it waits for the nodes to be filled");
-    let viewed = tokio::time::timeout(Duration::from_secs(30), store.viewed(3)).await;
-    viewed.expect("the others hear of it though nobody reads or writes").unwrap();
-    assert_eq!(store.view(), joint.complete());
-    store.change(joint).await.expect("an older one changes nothing");
-    let other = View { replicas: 5, ..store.view().complete() };
-    let refused = store.change(other).await.unwrap_err();
-    assert!(matches!(refused, StoreError::Failed(Error::Invalid { field: "view", .. })), "{refused:?}");
-    assert_eq!(refused.outcome(), Outcome::NotDone);
+    let removed = tokio::time::timeout(Duration::from_secs(30), store.remove_node(3)).await;
+    let completed = removed.expect("the others hear of it though nobody reads or writes").unwrap();
+    assert_eq!(store.view(), completed.view);
+    assert_eq!(completed.view.members, [1, 2].map(|node| Member::new(NodeId::new(node))));
+    assert_eq!(store.remove_node(3).await.expect("a repeat changes nothing").view, completed.view);
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::{CONSENSUS, LATEST, SansIoCluster, bytes, key, plain};
+use crate::cluster::{CONSENSUS, LATEST, SansIoCluster, Steps, bytes, key, plain};
 use quorate_core::{NodeId, StoreId};
 use quorate_quorum::config::Start;
 use quorate_quorum::keyspace::Context;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::{LATEST, SansIoCluster, bytes, key, plain};
+use crate::cluster::{LATEST, SansIoCluster, Steps, bytes, key, plain};
 use quorate_core::NodeId;
 use quorate_quorum::config::Start;
 use quorate_quorum::error::Error;

@@ -80,12 +80,13 @@ impl Member for Leaderless {
     async fn follow(self) {
         // A removed node has nothing to catch up on.
         let removed = async {
-            let mut view = self.store.view();
-            while view.is_member(self.store.status().node) {
-                self.store.viewed(view.epoch + 1).await?;
-                view = self.store.view();
+            let mut statuses = self.store.watch();
+            while let Some(status) = statuses.next().await {
+                if !self.store.view().is_member(status.node) {
+                    return Ok(status);
+                }
             }
-            Ok(self.store.status())
+            Err(self.store.ended().await)
         };
         if tokio::select! { filled = self.store.filled() => filled, removed = removed => removed }.is_ok() {
             tell(&control::Report::Founded);

@@ -21,7 +21,7 @@ pub(super) enum Origin {
 }
 
 impl Node {
-    /// Handles a view from the application.
+    /// Queues a view that no procedure has proposed.
     pub(super) fn submit_view(&mut self, view: View) {
         if let Err(reason) = self.membership.submit(&mut self.cx, view) {
             self.cx.refuse(self.cx.config.node, reason);

@@ -6,7 +6,7 @@
 //! Former replicas delete their copies when they adopt the view that completes a change. The new members must
 //! therefore have caught up first, and the current members must have [agreed](agreement) on that view.
 //!
-//! Views come from the application ([`submitted`]), from the agreement, or from peers
+//! Views come from the agreement, on what a procedure proposes or what is [`submitted`], or from peers
 //! ([`Membership::follow`]).
 
 pub(crate) mod agreement;
@@ -86,7 +86,7 @@ impl Membership {
         waiting.chain(self.submitted.deadline()).chain(self.agreement.deadline()).min()
     }
 
-    /// Queues a view of the application. An old or malformed one is ignored.
+    /// Queues a view that no procedure has proposed. An old or malformed one is ignored.
     pub(crate) fn submit(&mut self, cx: &mut Ctx, view: View) -> Result<(), &'static str> {
         if view.epoch <= cx.view.epoch || view.validate().is_err() {
             return Ok(());

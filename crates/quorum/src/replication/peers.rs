@@ -146,12 +146,6 @@ impl Peers {
         self.links.get(&peer)?.keyspaces.as_deref()
     }
 
-    /// Whether a peer has confirmed the view of this epoch.
-    #[cfg(feature = "driver")]
-    pub(crate) fn agrees(&self, peer: NodeId, epoch: u64) -> bool {
-        self.links.get(&peer).is_some_and(|link| link.agreed == epoch)
-    }
-
     /// Whether a peer of this cluster is rejected because it has another view of the current epoch.
     pub(crate) fn is_rival(&self, cx: &Ctx, peer: NodeId) -> bool {
         let is_current = self.links.get(&peer).is_some_and(|link| link.epoch == cx.view.epoch);

@@ -1,16 +1,14 @@
-//! View changes, procedures and key listings that wait for the state machine.
+//! Procedures and key listings that wait for the state machine.
 
 use std::collections::BTreeMap;
 
-use quorate_core::{Core as _, NodeId, Time};
+use quorate_core::{NodeId, Time};
 use tokio::sync::oneshot::Sender;
 
 use crate::node::Node;
 use crate::replication::scan::listing::Keys;
-use crate::types::error::{Error, Refusal};
-use crate::types::io::Input;
+use crate::types::error::Error;
 use crate::types::procedure::{Completed, Procedure, ProcedureError, ProcedureId};
-use crate::types::view::View;
 
 type Reply<T, E = Error> = Sender<Result<T, E>>;
 
@@ -22,10 +20,6 @@ pub(crate) enum Command {
     },
     BackupContents {
         reply: Reply<crate::node::export::Contents>,
-    },
-    View {
-        view: View,
-        reply: Reply<()>,
     },
     Procedure {
         procedure: Procedure,
@@ -42,8 +36,6 @@ pub(crate) enum Command {
 
 #[derive(Default)]
 pub(super) struct Commands {
-    /// Each with the time of its submission.
-    views: Vec<(View, Time, Reply<()>)>,
     procedures: BTreeMap<ProcedureId, Reply<Completed, ProcedureError>>,
     lists: BTreeMap<u64, Reply<Keys>>,
 }
@@ -57,13 +49,6 @@ impl Commands {
                 let _ = reply.send(Ok(known.map(|(node, (_, address))| (*node, address.clone())).collect()));
             }
             Command::BackupContents { reply } => drop(reply.send(Ok(core.backup_contents()))),
-            Command::View { reply, .. } if self.views.len() >= VIEWS_MAX => {
-                let _ = reply.send(Err(Error::Refused(Refusal::Overloaded)));
-            }
-            Command::View { view, reply } => {
-                core.handle(now, Input::View(view.clone()));
-                self.views.push((view, now, reply));
-            }
             Command::Procedure { procedure, reply } => {
                 self.procedures.insert(core.start_procedure(now, procedure), reply);
             }
@@ -74,13 +59,7 @@ impl Commands {
     }
 
     /// Answers the commands that have a result. A caller may have stopped waiting.
-    pub(super) fn finish(&mut self, core: &mut Node, now: Time) {
-        for (view, submitted, reply) in std::mem::take(&mut self.views) {
-            match core.view_outcome(&view, now.since(submitted)) {
-                Some(result) => drop(reply.send(result)),
-                None => self.views.push((view, submitted, reply)),
-            }
-        }
+    pub(super) fn finish(&mut self, core: &mut Node) {
         self.finish_procedures(core);
         for (id, result) in core.finished_lists() {
             if let Some(reply) = self.lists.remove(&id) {
@@ -105,5 +84,3 @@ impl Commands {
         });
     }
 }
-
-const VIEWS_MAX: usize = 64;

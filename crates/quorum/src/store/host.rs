@@ -427,7 +427,7 @@ impl Host for StoreHost {
         let now = cx.now();
         // A caller whose command has ended must see the status that it has caused.
         self.publish(cx.core(), now);
-        self.commands.finish(cx.core_mut(), now);
+        self.commands.finish(cx.core_mut());
         self.continue_drain(cx.core_mut(), now);
     }
 

@@ -8,6 +8,7 @@ use super::commands::Command;
 use super::host::Request;
 use super::outage::NO_QUORUM;
 use crate::node::fitness::{REPLACING, TRANSFERRING};
+use crate::types::io::Input;
 use crate::types::procedure::{Completed, MemberChange, NewMember, Procedure, ProcedureError};
 use crate::types::view::View;
 
@@ -157,5 +158,26 @@ impl Store {
             Err(DriverError::NotRunning) => Err(ProcedureError::NotRunning),
             Err(_) => Err(ProcedureError::Stopped),
         }
+    }
+
+    /// Stops waiting for a member that is dead or has lost its storage too, accepting data loss.
+    ///
+    /// Call it on any one node, once for each lost node that [`Status::lacks`](crate::status::Status::lacks) shows. It applies to all nodes
+    /// that are waiting at that time, and to no later loss or change. Writes that only the lost nodes held
+    /// are given up, even if a quorum acknowledged them. During a change, the members also decide without
+    /// that node's vote.
+    ///
+    /// Nodes on old copies or returned volumes keep their records, and merge them before
+    /// [`filled`](Self::filled) returns. Keys whose tombstones were purged in between can then return.
+    #[doc(alias = "accept data loss")]
+    pub fn forsake(&self, node: NodeId) {
+        self.0.driver.inbox().complete(Input::Forsake(node));
+    }
+
+    /// Submits a view without a procedure, as a node on the previous release can.
+    #[cfg(feature = "testing")]
+    #[doc(hidden)]
+    pub fn submit_view(&self, view: View) {
+        self.0.driver.inbox().complete(Input::View(view));
     }
 }

@@ -52,7 +52,7 @@ pub struct Config {
     /// This node's ID.
     pub node: NodeId,
     /// The initial membership, used unless the storage holds a newer view. Do not edit it to add or remove
-    /// nodes: follow the two steps described at [`View`].
+    /// nodes: call `Store::add_node` or `remove_node`. A `Store` refuses a joint view that its storage does not know.
     pub view: View,
     /// Whether a node with empty storage bootstraps a cluster or joins one. Default: [`Start::Join`]. Without
     /// `Builder::seed`, the initial members need [`Start::Found`], or they wait for each other forever.

@@ -7,7 +7,6 @@ use quorate_storage::{Key, KeyspaceId, Scanned, StateName, Write};
 
 use crate::types::message::Message;
 use crate::types::operation::{Failure, Operation, OperationId, Success};
-use crate::types::view::View;
 
 /// An input to the sans-IO [`Node`](crate::protocol::Node).
 #[derive(Clone, Debug)]
@@ -65,8 +64,11 @@ pub enum Input {
         /// The record.
         record: Bytes,
     },
-    /// A new membership view; older views are ignored. [`View`] says when it takes effect.
-    View(View),
+    /// Submits a view without a procedure. A node on the previous release can do that, and the tests stand in for
+    /// one.
+    #[cfg(any(test, feature = "testing"))]
+    #[doc(hidden)]
+    View(crate::types::view::View),
     /// Stop waiting for a node that is dead or has also lost its storage, as `Store::forsake` does. Writes
     /// that only the lost nodes held are given up, even if a quorum acknowledged them.
     Forsake(NodeId),

@@ -72,36 +72,24 @@ impl From<u64> for Member {
 
 /// The cluster membership at one epoch.
 ///
-/// `Store::add_node` and the other [procedures](crate::procedure::Procedure) build the views of a change
-/// themselves. An external authority, such as a Raft group, can submit views instead. It must not issue two
-/// joint views with the same epoch: nodes that hold such views reject each other until [`abort`](Self::abort)
-/// is submitted.
+/// [`View::new`] gives a cluster's first view. `Store::add_node` and the other
+/// [procedures](crate::procedure::Procedure) build all later ones, and the members vote on each.
 ///
 /// A membership change takes two steps, so that the quorums of consecutive views overlap:
 ///
-/// 1. The [`joint`](Self::joint) view makes operations meet their level among both the old and the new
-///    replicas. Start new nodes with this view.
-/// 2. The [`complete`](Self::complete) view can be submitted immediately. A node adopts it once all new
-///    members have caught up ([`Event::Filled`](crate::status::Event::Filled)). Former replicas then delete
-///    their copies.
+/// 1. The joint view lists the new members as [`next`](Self::next). Operations meet their level among both the
+///    old and the new replicas.
+/// 2. The view that completes the change follows once all new members have caught up. Former replicas then
+///    delete their copies.
 ///
 /// ```
-/// use quorate_quorum::{NodeId, View};
 /// use quorate_quorum::view::Member;
+/// use quorate_quorum::{NodeId, View};
 ///
-/// let members = |count| (1..=count).map(NodeId::new).map(Member::new);
-/// let joint = View::new(3, members(3)).joint(members(4));
-/// assert!(!joint.is_member(NodeId::new(4)));
-/// assert!(joint.complete().is_member(NodeId::new(4)));
+/// let view = View::new(3, [1, 2, 3].map(Member::from));
+/// assert!(view.is_member(NodeId::new(3)));
+/// assert_eq!(view.next, None);
 /// ```
-///
-/// A joint view that follows a view without a change takes effect at once. Any other needs the votes of a
-/// majority of the current members, so a change is either completed or aborted. A node that gets only the
-/// second view waits until the others have made the change.
-///
-/// Any other successor is rejected with [`Event::Refused`](crate::status::Event::Refused). Only a procedure
-/// can change the replication factor. To move a member to another host or zone, list its new location in a
-/// joint view.
 #[doc(alias = "membership")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(deny_unknown_fields))]
@@ -134,24 +122,24 @@ impl View {
     }
 
     /// Returns the view that starts a change. `next` is the full new member list.
-    pub fn joint(&self, next: impl IntoIterator<Item = Member>) -> Self {
+    pub(crate) fn joint(&self, next: impl IntoIterator<Item = Member>) -> Self {
         let mut next: Vec<_> = next.into_iter().collect();
         next.sort_unstable();
         Self { epoch: self.epoch.saturating_add(1), next: Some(next), ..self.clone() }
     }
 
     /// Returns the view that completes the change. If none is in progress, only the epoch advances.
-    pub fn complete(&self) -> Self {
+    pub(crate) fn complete(&self) -> Self {
         let members = self.next.clone().unwrap_or_else(|| self.members.clone());
         Self { epoch: self.epoch.saturating_add(1), replicas: self.replicas, members, next: None }
     }
 
     /// Returns the view that cancels the change in progress and keeps the current members.
-    pub fn abort(&self) -> Self {
+    pub(crate) fn abort(&self) -> Self {
         Self { epoch: self.epoch.saturating_add(1), next: None, ..self.clone() }
     }
 
-    /// Whether an application may submit this view after `old`. Of a view that is not the very next, only the
+    /// Whether this view may follow `old`. Of a view that is not the very next, only the
     /// replication factor can be checked.
     pub(crate) fn may_follow(&self, old: &Self) -> bool {
         let shares = old.members == self.members || old.next.as_ref() == Some(&self.members);

@@ -1,7 +1,6 @@
-//! Membership changes with the older calls lose nothing and have one outcome.
+//! Membership changes, also those whose views were submitted by hand, lose nothing and have one outcome.
 
 use quorate_core::Outcome;
-use quorate_quorum::error::{Error, StoreError};
 use quorate_quorum::level::Sloppy;
 use quorate_quorum::session::Token;
 
@@ -22,9 +21,9 @@ async fn shrinking_to_a_node_that_missed_a_write_keeps_the_write() {
         }
         network.links.heal_all();
         let joint = view(3).joint(members([3]));
-        stores[0].change(joint.clone()).await.unwrap();
-        stores[0].change(joint.complete()).await.unwrap();
-        stores[2].viewed(3).await.unwrap();
+        stores[0].submit(joint.clone()).await;
+        stores[0].submit(joint.complete()).await;
+        stores[2].viewed(3).await;
         assert_eq!(locks(2).get("lock").await, Ok(Some("new".into())));
     }
 }
@@ -46,10 +45,10 @@ async fn a_hint_that_arrives_after_the_transfer_survives_a_long_change() {
     network.links.heal_all();
     fallback.suspect(NodeId::new(1), false);
     let joint = owner.view().joint(members([3]));
-    let new = network.start(&disks[2], config(3, &joint)).await;
-    owner.change(joint.clone()).await.unwrap();
+    let new = network.start(&disks[2], config(3, &owner.view())).await;
+    owner.submit(joint.clone()).await;
     tokio::time::sleep(GRACE).await;
-    owner.change(joint.complete()).await.unwrap();
+    owner.submit(joint.complete()).await;
     settle().await;
     assert_keys(&new).await;
 }
@@ -63,7 +62,7 @@ async fn a_removed_node_is_not_clean_before_its_handover() {
     let removed = stores[0].remove_node(3).await.unwrap();
     assert_eq!(removed.unreachable, [NodeId::new(3)]);
     network.links.heal_all();
-    stores[2].viewed(removed.view.epoch).await.unwrap();
+    stores[2].viewed(removed.view.epoch).await;
     while stores[2].progress().is_cleaning || stores[2].progress().hints_queued > 0 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -78,49 +77,78 @@ async fn an_abort_and_a_completion_do_not_both_win() {
             (Network::new(), [1, 2, 3].map(disk), view(3).joint(members([1, 4, 5])));
         let mut stores = network.bootstrap(&disks, &view(3)).await;
         for node in [4, 5] {
-            stores.push(network.start(&disk(node.into()), config(node, &joint)).await);
+            stores.push(network.start(&disk(node.into()), config(node, &view(3))).await);
         }
-        stores[0].change(joint.clone()).await.unwrap();
+        stores[0].submit(joint.clone()).await;
         settle().await;
         for (one, other) in cut_off.iter().flat_map(|one| (1..=5).map(move |other| (*one, other))) {
             if !cut_off.contains(&other) {
                 network.links.cut(NodeId::new(one), NodeId::new(other));
             }
         }
-        stores[0].change(joint.complete()).await.unwrap();
+        stores[0].submit(joint.complete()).await;
         settle().await;
-        let aborted = stores[1].change(joint.abort()).await;
+        stores[1].submit(joint.abort()).await;
+        settle().await;
         network.links.heal_all();
         settle().await;
         settle().await;
-        let outcome = if aborted.is_ok() { joint.abort() } else { joint.complete() };
-        assert_eq!(
-            aborted.map_err(|error| error.outcome()).err(),
-            (cut_off == [2]).then_some(Outcome::Unknown)
-        );
+        // The completion has a majority only if node 2 alone is cut off.
+        let outcome = if cut_off == [2] { joint.complete() } else { joint.abort() };
         assert!(stores[..3].iter().all(|store| store.view() == outcome), "{cut_off:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_overlapping_changes_one_gets_an_error() {
-    let is_invalid = |result| matches!(result, Err(StoreError::Failed(Error::Invalid { field: "view", .. })));
+async fn of_two_overlapping_changes_one_is_refused() {
     for completes_at_once in [true, false] {
         let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
         let store = &network.bootstrap(&disks, &view(3)).await;
         let first = view(3).joint(members(1..=4));
         let second = first.joint(members([1, 2]));
-        store[0].change(first.clone()).await.unwrap();
+        store[0].submit(first.clone()).await;
         if completes_at_once {
-            store[0].change(first.complete()).await.unwrap();
-            assert!(is_invalid(store[0].change(second).await));
+            store[0].submit(first.complete()).await;
+            store[0].submit(second).await;
+            assert!(network.has_refused("another change is in progress"));
         } else {
-            store[0].change(second.clone()).await.unwrap();
-            store[0].change(second.complete()).await.unwrap();
-            store[0].viewed(4).await.unwrap();
-            assert!(is_invalid(store[0].change(first.complete()).await));
+            store[0].submit(second.clone()).await;
+            store[0].submit(second.complete()).await;
+            store[0].viewed(4).await;
+            store[0].submit(first.complete()).await;
+            assert_eq!(store[0].view(), second.complete());
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_procedure_completes_a_change_that_was_begun_by_hand() {
+    let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
+    let stores = network.bootstrap(&disks, &view(3)).await;
+    write_keys(&stores[0], Level::ALL).await;
+    let new = network.start(&disk(4), config(4, &view(3))).await;
+    let joint = view(3).joint(members([1, 2, 4]));
+    stores[0].submit(joint.clone()).await;
+    settle().await;
+    assert_eq!(stores[1].view(), joint);
+    assert_eq!(stores[1].add_node(4).await.unwrap().view, joint.complete());
+    assert_keys(&new).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_configured_joint_view_is_refused_unless_the_storage_has_it() {
+    let (network, disks, joint) = (Network::new(), [1, 2, 3].map(disk), view(3).joint(members(1..=4)));
+    let stores = network.bootstrap(&disks, &view(3)).await;
+    stores[2].shutdown().await;
+    for (node, disk) in [(3, &disks[2]), (4, &disk(4))] {
+        assert_eq!(
+            invalid_field(network.try_start(disk, config(node, &joint)).await).as_deref(),
+            Some("view")
+        );
+    }
+    stores[0].submit(joint.clone()).await;
+    stores[0].shutdown().await;
+    assert_eq!(network.start(&disks[0], config(1, &joint)).await.view(), joint);
 }
 
 #[tokio::test(start_paused = true)]
@@ -130,22 +158,22 @@ async fn two_members_cannot_remove_each_other() {
     network.links.isolate(NodeId::new(2));
     for (store, node) in stores.iter().zip(1..) {
         let joint = view(2).joint(members([node]));
-        store.change(joint.clone()).await.unwrap();
-        store.change(joint.complete()).await.unwrap();
+        store.submit(joint.clone()).await;
+        store.submit(joint.complete()).await;
     }
     settle().await;
     assert_eq!([stores[0].view().epoch, stores[1].view().epoch], [3, 2]);
     assert_eq!(stores[1].status().lacks, [NodeId::new(1)]);
     stores[0].shutdown().await;
     stores[1].forsake(NodeId::new(1));
-    stores[1].viewed(3).await.unwrap();
+    stores[1].viewed(3).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_node_does_not_complete_a_change_by_its_configuration() {
     let (network, disks, joint) = (Network::new(), [1, 2, 3].map(disk), view(3).joint(members(1..=4)));
     let stores = network.bootstrap(&disks, &view(3)).await;
-    stores[0].change(joint.clone()).await.unwrap();
+    stores[0].submit(joint.clone()).await;
     let _new = network.start(&disk(4), config(4, &joint.complete())).await;
     settle().await;
     assert!(stores.iter().all(|store| store.view() == joint));

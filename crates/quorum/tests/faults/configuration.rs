@@ -1,6 +1,5 @@
 //! Nodes whose configurations disagree.
 
-use quorate_quorum::error::{Error, StoreError};
 use quorate_storage::Key;
 
 use super::*;
@@ -11,13 +10,11 @@ async fn adding_a_node_reports_no_refusal_or_mismatch() {
         let (network, disks) = (Network::new(), [1, 2, 3, 4].map(disk));
         let stores = network.bootstrap(&disks[..3], &view(3)).await;
         write_keys(&stores[0], Level::ALL).await;
-        let joint = view(3).joint(members(1..=4));
-        let added = network.start(&disks[3], config(4, &joint)).await;
+        let added = network.start(&disks[3], config(4, &view(3))).await;
         tokio::time::sleep(delay).await;
-        stores[0].change(joint.clone()).await.unwrap();
-        stores[0].change(joint.complete()).await.unwrap();
+        let completed = stores[0].add_node(4).await.unwrap();
         settle().await;
-        assert_eq!(added.view(), joint.complete());
+        assert_eq!((added.view(), &completed.view.members), (completed.view.clone(), &view(4).members));
         assert_eq!(*network.refusals.lock().unwrap(), [""; 0], "{delay:?}");
     }
 }
@@ -46,18 +43,18 @@ async fn a_change_waits_until_the_new_nodes_are_configured_like_the_old() {
         settle().await;
         let joint = view(3).joint(members(4..=7));
         for (node, disk) in (4..).zip(&disks[3..]) {
-            let mut config = config(node, &joint);
+            let mut config = config(node, &view(3));
             mistake(&mut config);
             stores.push(network.start(disk, config).await);
         }
-        stores[0].change(joint.clone()).await.unwrap();
-        stores[0].change(joint.complete()).await.unwrap();
+        stores[0].submit(joint.clone()).await;
+        stores[0].submit(joint.complete()).await;
         settle().await;
         assert_eq!((records(&disks[0]), stores[0].view()), (KEYS, joint.clone()), "{field}");
         assert!(network.has_refused(field), "{field}");
         for at in 3..7 {
             stores[at].shutdown().await;
-            stores[at] = network.start(&disks[at], config(at as u64 + 1, &joint)).await;
+            stores[at] = network.start(&disks[at], config(at as u64 + 1, &view(3))).await;
         }
         settle().await;
         assert_eq!(stores[0].view(), joint.complete());
@@ -92,10 +89,10 @@ async fn a_view_that_contradicts_the_current_one_is_an_error() {
         );
     }
     for _ in 0..2 {
-        stores[0].change(view(3).joint(members(1..=4))).await.unwrap();
+        stores[0].submit(view(3).joint(members(1..=4))).await;
     }
-    let rival = stores[0].change(view(3).joint(members(1..=5))).await;
-    assert!(matches!(rival, Err(StoreError::Failed(Error::Invalid { field: "view", .. }))), "{rival:?}");
+    stores[0].submit(view(3).joint(members(1..=5))).await;
+    assert_eq!(stores[0].view(), view(3).joint(members(1..=4)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -150,15 +147,14 @@ async fn a_replaced_node_with_another_strategy_gets_an_error_that_names_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_rival_views_one_is_an_error_and_an_abort_reunites_the_cluster() {
+async fn two_rival_views_are_reported_and_a_procedure_reunites_the_cluster() {
     let (network, disks) = (Network::new(), [1, 2, 3].map(disk));
     let stores = network.bootstrap(&disks, &view(3)).await;
     let [one, other] = [4, 5].map(|new| view(3).joint(members([1, 2, 3, new])));
-    let (first, second) = tokio::join!(stores[0].change(one.clone()), stores[1].change(other));
-    let mut results = [mismatch(first), mismatch(second)];
-    results.sort();
-    assert_eq!(results, [None, Some("view")]);
-    stores[0].change(one.abort()).await.unwrap();
+    tokio::join!(stores[0].submit(one.clone()), stores[1].submit(other));
+    settle().await;
+    assert!(stores[0].progress().mismatches.contains(&(NodeId::new(2), "view")));
+    stores[0].set_replicas(3).await.unwrap();
     write_keys(&stores[1], Level::ALL).await;
     assert!(stores.iter().all(|store| store.view() == one.abort()));
 }
@@ -169,12 +165,12 @@ async fn an_accepted_completion_survives_a_crash() {
     let stores = network.bootstrap(&disks, &view(3)).await;
     write_keys(&stores[0], Level::ALL).await;
     let joint = view(3).joint(members(1..=4));
-    stores[0].change(joint.clone()).await.unwrap();
-    stores[0].change(joint.complete()).await.unwrap();
+    stores[0].submit(joint.clone()).await;
+    stores[0].submit(joint.complete()).await;
     stores[0].shutdown().await;
     disks[0].crash(0);
     let _restarted = network.start(&disks[0], config(1, &view(3))).await;
-    let added = network.start(&disk(4), config(4, &joint)).await;
+    let added = network.start(&disk(4), config(4, &view(3))).await;
     settle().await;
     assert_eq!(added.view(), joint.complete());
 }
@@ -186,7 +182,7 @@ async fn the_failure_detector_follows_the_view() {
     let (network, joint) = (Network::new(), view(2).joint(members([1, 3])));
     let mut nodes = Vec::new();
     for (node, view, start) in
-        [(1, view(2), Start::Found), (2, view(2), Start::Found), (3, joint.clone(), Start::Join)]
+        [(1, view(2), Start::Found), (2, view(2), Start::Found), (3, view(2), Start::Join)]
     {
         let transport = Arc::new(network.links.join(NodeId::new(node)));
         let detector = Arc::new(FailureDetector::start(transport.clone(), Default::default()).unwrap());
@@ -196,13 +192,16 @@ async fn the_failure_detector_follows_the_view() {
             settle().await;
         }
     }
-    nodes[0].0.change(joint.clone()).await.unwrap();
-    nodes[0].0.change(joint.complete()).await.unwrap();
+    nodes[0].0.submit(joint.clone()).await;
+    nodes[0].0.submit(joint.complete()).await;
     settle().await;
     assert_eq!(nodes[0].1.peers().iter().map(|(node, _)| node.get()).collect::<Vec<_>>(), [3]);
     network.links.isolate(NodeId::new(3));
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert_eq!(names(&nodes[0].0).get("key").await, Err(Error::Unavailable { alive: 1, needed: 2 }.into()));
+    assert_eq!(
+        names(&nodes[0].0).get("key").await,
+        Err(quorate_quorum::error::Error::Unavailable { alive: 1, needed: 2 }.into())
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -218,15 +217,15 @@ async fn a_dead_zone_is_removed_without_losing_quorum_writes() {
     write_keys(&stores[0], Level::QUORUM).await;
     stores.truncate(4);
     let joint = view.joint(zoned(4));
-    stores[0].change(joint.clone()).await.unwrap();
-    stores[0].change(joint.complete()).await.unwrap();
+    stores[0].submit(joint.clone()).await;
+    stores[0].submit(joint.complete()).await;
     settle().await;
     settle().await;
     for store in &stores {
         assert_eq!(store.status().lacks, [5, 6].map(NodeId::new));
         store.status().lacks.into_iter().for_each(|dead| store.forsake(dead));
     }
-    stores[0].viewed(joint.complete().epoch).await.unwrap();
+    stores[0].viewed(joint.complete().epoch).await;
     assert_keys(&stores[0]).await;
     assert_eq!(disks[..4].iter().map(records).sum::<usize>(), 3 * KEYS);
 }

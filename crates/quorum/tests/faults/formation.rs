@@ -221,7 +221,7 @@ async fn a_node_whose_join_was_cancelled_does_not_add_itself_again() {
     list(&network, &["a", "b", "c", "d"]);
     let own = disk(4);
     let joining = start_with(&network, 4, "d", &own, seed_of(3)).await.unwrap();
-    joining.viewed(2).await.unwrap();
+    joining.viewed(2).await;
     stores[0].remove_node(4).await.unwrap();
     settle().await;
     stop(&network, &joining).await;
@@ -293,7 +293,7 @@ async fn backups_restore_with_the_usual_seed_and_a_node_without_one_catches_up()
 /// Starts node 4, and stops it as soon as a view lists it.
 async fn abandon_join(network: &Network, member: &Store, own: &SimulatedStorage) {
     let joining = start_with(network, 4, "d", own, seed_of(3)).await.expect("the node starts");
-    joining.viewed(2).await.expect("the node runs");
+    joining.viewed(2).await;
     stop(network, &joining).await;
     settle().await;
     assert!(member.view().next.is_some(), "a restart of the node would still be in time");

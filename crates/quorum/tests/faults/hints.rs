@@ -116,8 +116,8 @@ async fn a_sloppy_write_survives_a_crash_of_its_fallback_node_and_a_change_of_re
     network.links.heal_all();
     network.links.cut(NodeId::new(1), NodeId::new(3));
     let joint = one.view().joint(members([2]));
-    one.change(joint.clone()).await.unwrap();
-    one.change(joint.complete()).await.unwrap();
+    one.submit(joint.clone()).await;
+    one.submit(joint.complete()).await;
     let three = start(3).await;
     assert_eq!(three.progress().hints_queued, 1);
     settle().await;

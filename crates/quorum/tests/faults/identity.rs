@@ -155,8 +155,8 @@ async fn a_former_replica_hands_over_writes_that_state_transfer_missed() {
     let stores = network.bootstrap(&disks, &view(3)).await;
     network.links.isolate(NodeId::new(3));
     let joint = view(3).joint(members([1, 2]));
-    stores[0].change(joint.clone()).await.unwrap();
-    stores[0].change(joint.complete()).await.unwrap();
+    stores[0].submit(joint.clone()).await;
+    stores[0].submit(joint.complete()).await;
     write_keys(&stores[2], Level::ONE).await;
     stores[2].shutdown().await;
     let removed = network.start(&disks[2], config(3, &joint.complete())).await;

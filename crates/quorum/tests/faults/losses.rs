@@ -83,15 +83,16 @@ async fn one_forsake_serves_all_waiting_nodes_of_one_change() {
     write_keys(&stores[0], Level::ALL).await;
     stores.truncate(3);
     let aborted = view(5).joint(members(1..=3));
-    stores[0].change(aborted.clone()).await.unwrap();
+    stores[0].submit(aborted.clone()).await;
     [4, 5].into_iter().for_each(|dead| stores[0].forsake(NodeId::new(dead)));
-    stores[0].change(aborted.abort()).await.unwrap();
+    stores[0].submit(aborted.abort()).await;
+    stores[0].viewed(aborted.abort().epoch).await;
     let joint = aborted.abort().joint(members(1..=3));
-    stores[0].change(joint.clone()).await.unwrap();
-    stores[0].change(joint.complete()).await.unwrap();
+    stores[0].submit(joint.clone()).await;
+    stores[0].submit(joint.complete()).await;
     settle().await;
     assert_eq!(stores[0].status().lacks, [4, 5].map(NodeId::new));
     [4, 5].into_iter().for_each(|dead| stores[0].forsake(NodeId::new(dead)));
-    stores[2].viewed(joint.complete().epoch).await.unwrap();
+    stores[2].viewed(joint.complete().epoch).await;
     assert_keys(&stores[2]).await;
 }

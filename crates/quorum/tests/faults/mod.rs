@@ -36,6 +36,8 @@ use quorate_quorum::{Config, Keyspace, Level, Store, View};
 use quorate_storage::{KeyspaceId, SimulatedStorage, Storage};
 use quorate_transport::MemoryNetwork;
 
+use crate::cluster::Steps;
+
 const NAMES: KeyspaceId = KeyspaceId::new(1);
 const CARTS: KeyspaceId = KeyspaceId::new(100);
 const LOCKS: KeyspaceId = KeyspaceId::new(101);
@@ -96,6 +98,26 @@ impl Network {
 
     fn has_refused(&self, text: &str) -> bool {
         self.refusals.lock().expect("no panic").iter().any(|reason| reason.contains(text))
+    }
+}
+
+/// The single steps of a change, which an application on the previous release takes by hand.
+trait ByHand {
+    /// Submits a view, and lets the nodes exchange what follows at once.
+    async fn submit(&self, view: View);
+    /// Waits until the node has adopted a view of at least this epoch.
+    async fn viewed(&self, epoch: u64);
+}
+
+impl ByHand for Store {
+    async fn submit(&self, view: View) {
+        self.submit_view(view);
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+
+    async fn viewed(&self, epoch: u64) {
+        let mut statuses = quorate_quorum::Handle::watch(self);
+        while statuses.next().await.expect("the node runs").epoch.view < epoch {}
     }
 }
 

@@ -81,7 +81,7 @@ async fn a_change_outlives_its_caller() {
     let new = start_new(&network, 4, &view(3)).await;
     tokio::select! {
         result = stores[0].replace_node(1, 4) => panic!("{result:?}"),
-        _ = stores[1].viewed(2) => assert_eq!(stores[0].progress().procedures.len(), 1),
+        () = stores[1].viewed(2) => assert_eq!(stores[0].progress().procedures.len(), 1),
     }
     stores[0].shutdown().await;
     new.filled().await.unwrap();
@@ -141,7 +141,7 @@ async fn removing_a_joining_node_that_died_cancels_its_join() {
         stores[1].remove_node(4).await.unwrap()
     };
     let (added, removed) = tokio::join!(stores[0].add_node(4), async {
-        stores[0].viewed(2).await.unwrap();
+        stores[0].viewed(2).await;
         cancel.await
     });
     assert_eq!((added, ids(&removed.view)), (Err(ProcedureError::Superseded), vec![1, 2, 3]));
@@ -312,7 +312,7 @@ async fn adding_a_node_that_goes_silent_fails_and_leaves_no_change_open() {
     let (stores, _) = cluster(&network, 3).await;
     let _new = start_new(&network, 4, &view(3)).await;
     let silence = async {
-        stores[0].viewed(2).await.unwrap();
+        stores[0].viewed(2).await;
         network.links.isolate(NodeId::new(4));
     };
     let (added, ()) = tokio::join!(stores[0].add_node(4), silence);

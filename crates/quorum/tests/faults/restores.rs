@@ -133,9 +133,14 @@ async fn backups_from_the_middle_of_a_view_change_finish_its_transfer() {
     let (old, first) = (network(1), View::new(1, members(1..=2)));
     let stores = old.bootstrap(&[1, 2].map(disk), &first).await;
     write_keys(&stores[0], Level::ALL).await;
-    let (new, disks) = (network(1), all_restored(&stores, 11).await);
-    // Both start in the joint view, before any record has moved.
+    // Both adopt the joint view, and no record moves.
     let joint = first.joint(members([1]));
+    old.links.isolate(NodeId::new(1));
+    for store in &stores {
+        store.submit(joint.clone()).await;
+    }
+    let (new, disks) = (network(1), all_restored(&stores, 11).await);
+    assert!(records(&disks[0]) < KEYS);
     let stores = new.bootstrap(&disks, &joint).await;
     assert_eq!((stores[0].status().filled, records(&disks[0])), (joint.epoch, KEYS));
 }
@@ -147,8 +152,8 @@ async fn a_backup_from_before_a_view_change_catches_up_first() {
     write_keys(&stores[0], Level::ALL).await;
     let (early, joint) = (restored(&stores[0], 11).await.0, first.joint(members(1..=2)));
     assert!(records(&early) < KEYS);
-    stores[0].change(joint.clone()).await.unwrap();
-    stores[0].change(joint.complete()).await.unwrap();
+    stores[0].submit(joint.clone()).await;
+    stores[0].submit(joint.complete()).await;
     settle().await;
     let (new, late) = (Network { wall: old.wall, ..network(1) }, restored(&stores[1], 12).await.0);
     let config = |node| Config { anti_entropy: None, ..found(node, &first) };

@@ -11,7 +11,7 @@ use quorate_quorum::{Config, Level};
 use quorate_storage::Key;
 
 use super::{put, read, values};
-use crate::cluster::{CONSENSUS, LATEST, SansIoCluster, bytes, key, plain};
+use crate::cluster::{CONSENSUS, LATEST, SansIoCluster, Steps, bytes, key, plain};
 
 const GRACE: Duration = Duration::from_secs(60);
 const CAP: usize = 4;

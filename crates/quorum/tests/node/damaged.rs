@@ -9,7 +9,7 @@ use quorate_quorum::protocol::{Action, Ask, Body, CallId, Change, Input, Message
 use quorate_quorum::{Level, View};
 
 use super::{put, read, values};
-use crate::cluster::{CONSENSUS, LATEST, REGISTER, SansIoCluster, bytes, key, plain};
+use crate::cluster::{CONSENSUS, LATEST, REGISTER, SansIoCluster, Steps, bytes, key, plain};
 
 /// Sends a message from node 3 to node 1.
 fn say(cluster: &mut SansIoCluster, body: Body) {

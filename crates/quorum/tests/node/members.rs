@@ -11,7 +11,7 @@ use quorate_quorum::view::Member;
 use quorate_quorum::{Level, wire};
 
 use super::{put, read, values};
-use crate::cluster::{CAUSAL, CONSENSUS, LATEST, REGISTER, SansIoCluster, bytes, key, plain};
+use crate::cluster::{CAUSAL, CONSENSUS, LATEST, REGISTER, SansIoCluster, Steps, bytes, key, plain};
 
 #[test]
 fn a_restarted_node_keeps_what_it_has_acknowledged() {

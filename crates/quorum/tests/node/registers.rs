@@ -10,7 +10,7 @@ use quorate_quorum::view::Member;
 use quorate_quorum::wire;
 
 use super::owners_of;
-use crate::cluster::{CONSENSUS, REGISTER, SansIoCluster, bytes, key, plain};
+use crate::cluster::{CONSENSUS, REGISTER, SansIoCluster, Steps, bytes, key, plain};
 
 #[test]
 fn a_register_is_read_in_one_round_if_all_agree() {

@@ -25,6 +25,7 @@ use super::clients::{Clients, Mood};
 use super::host::{Host, Task};
 use super::operator::{Board, Mistake};
 use super::options::{CARTS, CLOCK_OFFSETS, COUNTERS, LATEST, MAPS, Options, SETS};
+use crate::cluster::Steps;
 
 struct Scenario {
     world: World<Host>,

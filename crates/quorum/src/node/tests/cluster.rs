@@ -479,6 +479,28 @@ impl SansIoCluster {
     }
 }
 
+/// Builds the views of a change without a procedure, as an application on the previous release can.
+pub(crate) trait Steps {
+    fn joint(&self, next: impl IntoIterator<Item = Member>) -> View;
+    fn complete(&self) -> View;
+    fn abort(&self) -> View;
+}
+
+impl Steps for View {
+    fn joint(&self, next: impl IntoIterator<Item = Member>) -> View {
+        Self { epoch: self.epoch + 1, next: Some(Self::new(self.replicas, next).members), ..self.clone() }
+    }
+
+    fn complete(&self) -> View {
+        let members = self.next.clone().unwrap_or_else(|| self.members.clone());
+        Self { epoch: self.epoch + 1, replicas: self.replicas, members, next: None }
+    }
+
+    fn abort(&self) -> View {
+        Self { epoch: self.epoch + 1, next: None, ..self.clone() }
+    }
+}
+
 /// Whether a message is a handshake, mark or listing.
 fn is_extension(message: &Message) -> bool {
     matches!(&message.body, quorate_quorum::protocol::Body::Request { call, .. } if call.operation == 0)

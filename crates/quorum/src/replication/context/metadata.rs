@@ -105,8 +105,7 @@ impl Ctx {
         let current = self.view.clone();
         let pending = self.pending_view.clone();
         let views = Views { current, pending, layout: self.layout.used() };
-        self.outbox.view_batch = self.outbox.write_state(STATE_VIEW, &views.encode());
-        self.outbox.view_batch
+        self.outbox.write_state(STATE_VIEW, &views.encode())
     }
 
     pub(crate) fn write_roster(&mut self) -> u64 {

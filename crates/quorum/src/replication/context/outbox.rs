@@ -25,8 +25,6 @@ pub(crate) struct Outbox {
     persisted: u64,
     /// The batch that makes the current epoch durable.
     pub(crate) epoch_batch: u64,
-    /// The batch with the latest view entry.
-    pub(crate) view_batch: u64,
     /// The writes of batch `sealed + 1`.
     staged: Vec<Write>,
     /// Sorted by batch.

@@ -71,12 +71,6 @@ impl Agreement {
         round.missing(cx).filter(|node| !forsaken.contains(node)).collect()
     }
 
-    /// The votes in the current phase, and how many make a majority.
-    #[cfg(feature = "driver")]
-    pub(super) fn tally(&self, cx: &Ctx) -> (usize, usize) {
-        (self.round.as_ref().map_or(0, |round| round.voters.len()), cx.view.members.len() / 2 + 1)
-    }
-
     /// Works towards `value`, unless another may have been chosen. Call it again until the view changes.
     pub(crate) fn propose(&mut self, cx: &mut Ctx, peers: &Peers, value: PlannedView) {
         if cx.now < self.propose_at || peers.is_starting() {

@@ -1,26 +1,21 @@
-//! The views that the application has submitted on this node, until they are adopted or superseded.
+//! The views that this node works towards without a procedure, until they are adopted or superseded:
+//!
+//! - the completion of a planned change, on the first of its new members;
+//! - a [`Config::view`](crate::Config::view) that is later than the stored one;
+//! - a view that an application has submitted on the previous release, and that the storage still holds.
 
-use std::collections::VecDeque;
-
-use bytes::BytesMut;
 use quorate_core::Time;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::Membership;
 use crate::replication::context::Ctx;
 use crate::replication::peers::Peers;
-#[cfg(feature = "driver")]
-use crate::types::error::Error;
 use crate::types::view::View;
-use crate::types::wire::put_view;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Submitted {
     /// Sorted by epoch.
     views: Vec<View>,
     pub(super) poll_at: Time,
-    /// The epochs and hashes of the latest adopted views.
-    adopted: VecDeque<(u64, u64)>,
 }
 
 /// How a view relates to the current one.
@@ -85,10 +80,6 @@ impl Submitted {
 
     /// Drops the views that the new current one supersedes, and those that were built on them.
     pub(super) fn view_changed(&mut self, cx: &mut Ctx) {
-        if self.adopted.len() == ADOPTED_MAX {
-            self.adopted.pop_front();
-        }
-        self.adopted.push_back((cx.view.epoch, hash(&cx.view)));
         if self.views.iter().any(|view| view.epoch == cx.view.epoch && *view != cx.view) {
             self.views.clear();
             cx.refuse(cx.config.node, "the members have agreed on another view than the submitted one");
@@ -140,61 +131,9 @@ impl Membership {
         }
         None
     }
-
-    /// The result of submitting a view `waited` ago, once there is one.
-    #[cfg(feature = "driver")]
-    pub(crate) fn outcome(
-        &self,
-        cx: &Ctx,
-        peers: &Peers,
-        view: &View,
-        waited: std::time::Duration,
-    ) -> Option<Result<(), Error>> {
-        let Submitted { views, adopted, .. } = &self.submitted;
-        let invalid = |reason| Some(Err(Error::Invalid { field: "view", reason }));
-        let is_queued = views.contains(view);
-        if view.epoch > cx.view.epoch && !is_queued {
-            return invalid(self.submitted.check(cx, view).err().unwrap_or(SUPERSEDED));
-        }
-        match adopted.iter().find(|(epoch, _)| *epoch == view.epoch) {
-            Some((_, known)) if *known != hash(view) => return invalid(SUPERSEDED),
-            None if !is_queued && !cx.view.may_follow(view) => return invalid(CANNOT_FOLLOW),
-            _ if !cx.outbox.is_durable(cx.outbox.view_batch) => return None,
-            _ => {}
-        }
-        if is_queued {
-            // The result of an abort is known only once the members have agreed.
-            let aborts = |earlier: &View| earlier.next.is_some() && earlier.abort() == *view;
-            if !views.iter().any(aborts) && (views[0] != *view || relation(cx, view) != Relation::Keeps) {
-                return Some(Ok(()));
-            }
-            let (acked, needed) = self.agreement.tally(cx);
-            return (waited >= AGREEMENT_WAIT).then_some(Err(Error::Indeterminate { acked, needed }));
-        }
-        let mut members = view.members.iter().map(|member| member.node);
-        let agrees = |node: &quorate_core::NodeId| *node == cx.config.node || peers.agrees(*node, view.epoch);
-        if *view != cx.view || members.clone().filter(agrees).count() > view.members.len() / 2 {
-            return Some(Ok(()));
-        }
-        let rival = members.find_map(|peer| Some(Error::Mismatch { peer, field: peers.rejected(peer)? }));
-        (waited >= ADOPTION_WAIT).then(|| rival.map_or(Ok(()), Err))
-    }
-}
-
-fn hash(view: &View) -> u64 {
-    let mut bytes = BytesMut::new();
-    put_view(view, &mut bytes);
-    xxh3_64(&bytes)
 }
 
 const CANNOT_FOLLOW: &str =
-    "cannot follow the current view; build it with `View::joint`, `complete` or `abort`";
-const IN_PROGRESS: &str = "another change is in progress; wait for it, or submit `View::abort` first";
-#[cfg(feature = "driver")]
-const SUPERSEDED: &str = "another view has taken its epoch; build the change again from the current view";
-#[cfg(feature = "driver")]
-const ADOPTION_WAIT: std::time::Duration = std::time::Duration::from_secs(1);
-#[cfg(feature = "driver")]
-const AGREEMENT_WAIT: std::time::Duration = std::time::Duration::from_secs(10);
+    "the view cannot follow the current one; change members with `add_node` or `remove_node`";
+const IN_PROGRESS: &str = "another change is in progress; a call of `change_members` completes it";
 const VIEWS_MAX: usize = 16;
-const ADOPTED_MAX: usize = 64;

@@ -127,6 +127,7 @@ impl Builder {
         }
         let join = Join { member, is_new: stored.is_none() };
         let (Some(seed), Some(enrolment)) = (&self.seed, enrolment) else {
+            refuse_unknown_change(&self.config.view, stored.as_ref())?;
             return Ok(Found { addresses: Addresses::default(), join });
         };
         if let Some(view) = &stored {
@@ -251,6 +252,16 @@ impl Builder {
             core.join(found.join.member, found.join.is_new);
         }
     }
+}
+
+/// The members would adopt a configured joint view without a vote, so two nodes could begin rival changes.
+fn refuse_unknown_change(configured: &View, stored: Option<&View>) -> Result<(), InvalidConfig> {
+    if configured.next.is_none() || stored.is_some_and(|stored| stored.epoch >= configured.epoch) {
+        return Ok(());
+    }
+    let reason = "is a joint view, which would begin a change; give the node the cluster's first view, and change members \
+                  with `add_node` or `remove_node`";
+    Err(InvalidConfig::conflict("view", reason))
 }
 
 /// Tells `init` the store's members, until the node stops.

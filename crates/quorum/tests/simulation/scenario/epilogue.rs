@@ -13,6 +13,7 @@ use super::super::disk::Disk;
 use super::super::host::{Host, Task};
 use super::super::options::CONSENSUS;
 use super::{QUIET, Scenario, apart};
+use crate::cluster::Steps;
 
 impl Scenario {
     pub(super) fn epilogue(&mut self) -> Result<(), Violation> {

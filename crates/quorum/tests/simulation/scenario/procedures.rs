@@ -12,6 +12,7 @@ use quorate_sim::Violation;
 use super::super::disk::Disk;
 use super::super::host::Task;
 use super::{QUIET, Scenario, apart};
+use crate::cluster::Steps;
 
 impl Scenario {
     pub(super) fn call_procedures(&mut self) -> Result<(), Violation> {
