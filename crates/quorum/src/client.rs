@@ -29,8 +29,7 @@ use crate::store::handle::{Backend, Handle};
 use crate::store::remote::Connection;
 pub use crate::store::remote::{CLIENT_PROTOCOL, ClientError};
 use crate::store::{Causal, LastWriter, Register};
-use crate::types::crdt::DataType;
-use crate::types::keyspace::{Kind, Manner};
+use crate::types::keyspace::{DataType, Kind, Manner};
 
 /// A connection to the nodes of a leaderless store. Clones share it.
 ///

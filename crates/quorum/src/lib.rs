@@ -85,7 +85,7 @@ pub mod manual;
 
 pub use api::procedure;
 pub use api::{crdt, error, handle, keyspace, protocol, session, status};
-pub use types::{config, level, view, wire};
+pub use types::{config, level, view};
 
 #[doc(inline)]
 pub use config::Config;

@@ -47,14 +47,13 @@ use crate::replication::scan::Scans;
 #[cfg(feature = "driver")]
 use crate::replication::scan::listing::Keys;
 #[cfg(feature = "driver")]
-use crate::types::envelope::addresses::Addresses;
-use crate::types::envelope::compat;
-#[cfg(feature = "driver")]
 use crate::types::error::Error;
 use crate::types::io::{Input, Output};
 #[cfg(feature = "driver")]
 use crate::types::level::Level;
 use crate::types::message::Epoch;
+#[cfg(feature = "driver")]
+use crate::types::message::addresses::Addresses;
 use crate::types::progress::Progress;
 use crate::types::view::View;
 
@@ -305,7 +304,7 @@ impl Core for Node {
             Input::Message { from, .. } if from == cx.config.node => {
                 cx.refuse(from, "a message from this node to itself");
             }
-            Input::Message { from, message } => self.receive(from, compat::decode(message)),
+            Input::Message { from, message } => self.receive(from, message),
             Input::Deadline => {}
             Input::Wall(wall) => {
                 cx.clock.tell(cx.now, wall);

@@ -8,10 +8,10 @@ use quorate_core::{BootId, NodeId, StoreId, Time};
 use quorate_quorum::config::{AntiEntropy, HandOff, HintLimits, Repair, Start};
 use quorate_quorum::hints::{Delivery, Due, HintQueue};
 use quorate_quorum::keyspace::Context;
-use quorate_quorum::protocol::{Action, Body, Change, Done, Node};
+use quorate_quorum::protocol::{Action, Change, Done, Node};
 use quorate_quorum::session::Token;
 use quorate_quorum::status::Event;
-use quorate_quorum::{Config, Level, wire};
+use quorate_quorum::{Config, Level};
 use quorate_storage::internal::checksum::Location;
 use quorate_storage::{Key, KeyspaceId, Recovered, SimulatedStorage, Storage, Write};
 
@@ -199,7 +199,7 @@ fn a_damaged_record_is_taken_from_the_other_owners() {
             cluster.damage(2, &key);
             cluster.call(2, &key, read(keyspace)).expect("a quorum can read it");
             cluster.run_for(Duration::from_secs(3));
-            let version = |node| cluster.record(node, &key).map(quorate_quorum::wire::record_version);
+            let version = |node| cluster.record(node, &key).map(quorate_quorum::protocol::record_version);
             assert_eq!(version(2), version(1), "{keyspace}");
         }
     }
@@ -254,11 +254,7 @@ fn concurrent_reads_share_one_repair() {
     while !reads.iter().all(|read| cluster.replies.contains_key(read)) {
         cluster.step();
         // Inspect each message once, when it is new.
-        let is_write = |(_, _, bytes): &&(NodeId, NodeId, Bytes)| {
-            let body = wire::decode(bytes.clone()).expect("what was sent").body;
-            matches!(body, Body::Request { ask: quorate_quorum::protocol::Ask::Write { .. }, .. })
-        };
-        let now = cluster.mail.iter().filter(is_write).count();
+        let now = cluster.mail.iter().filter(|(_, _, bytes)| crate::cluster::is_write(bytes)).count();
         repairs += now.saturating_sub(seen);
         seen = now;
     }

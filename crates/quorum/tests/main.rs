@@ -19,4 +19,3 @@ mod node;
 mod ring;
 mod simulation;
 mod tail;
-mod wire;

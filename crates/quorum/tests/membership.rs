@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use crate::cluster::{CONSENSUS, LATEST, SansIoCluster, Steps, bytes, key, plain};
-use quorate_core::{NodeId, StoreId};
+use quorate_core::NodeId;
 use quorate_quorum::config::Start;
 use quorate_quorum::keyspace::Context;
-use quorate_quorum::protocol::{Action, Body, Change, Done, Epoch, Input, Message};
-use quorate_quorum::status::Event;
+use quorate_quorum::protocol::{Action, Change, Done, Input};
 use quorate_quorum::view::Member;
 use quorate_quorum::{Level, View};
 
@@ -92,57 +91,6 @@ fn a_node_that_missed_a_whole_change_adopts_it() {
         cluster.run_for(Duration::from_secs(1));
         let status = cluster.hosts[&NodeId::new(4)].node.as_ref().expect("it is up").status();
         assert_eq!((status.epoch.view, status.is_full), (3, false));
-    }
-}
-
-/// A node that bootstrapped alone is given this cluster's addresses, and claims to have caught up.
-#[test]
-fn a_view_of_another_cluster_costs_no_record() {
-    for seed in SansIoCluster::seeds(10) {
-        println!("seed {seed}");
-        let mut cluster = SansIoCluster::new(3, seed, plain);
-        let key = key(LATEST, "k");
-        let put = Action::Put { level: Level::ALL, value: Some(bytes("kept")), context: Context::default() };
-        cluster.call(1, &key, put).expect("up");
-        let ours = cluster.view.clone();
-        let theirs = View { epoch: 7, ..View::new(3, [member(9)]) };
-        cluster.view = theirs.clone();
-        cluster.add(9, Start::Found);
-        if seed % 2 == 0 {
-            // A member that has lost its disk is started with their configuration, and tells the others.
-            cluster.wipe(3);
-            cluster.start(3, Start::Join);
-        }
-        cluster.run_for(Duration::from_secs(1));
-        cluster.view = ours.clone();
-        for node in 1..=2 {
-            cluster.input(NodeId::new(node), Input::View(theirs.clone()));
-            let (from, epoch) = (NodeId::new(9), Epoch { view: 7, roster: 0 });
-            for body in [Body::View(theirs.clone()), Body::Standing { filled: 7, asks: false }] {
-                let message = Message { store: StoreId::new(9), epoch, body };
-                cluster.input(NodeId::new(node), Input::Message { from, message });
-            }
-        }
-        cluster.run_for(Duration::from_secs(5));
-        for node in 1..=2 {
-            assert!(cluster.record(node, &key).is_some(), "node {node}");
-            assert!(
-                cluster.has_event(node, |event| matches!(event, Event::Mismatch { field: "cluster", .. }))
-            );
-        }
-        // It does not block a membership change either.
-        cluster.view = ours.joint([1, 2, 4].map(member));
-        cluster.add(4, Start::Join);
-        let joint = cluster.view.clone();
-        for view in [joint.clone(), joint.complete()] {
-            cluster.input(NodeId::new(1), Input::View(view));
-        }
-        cluster.run_for(Duration::from_secs(5));
-        for node in [1, 2, 4] {
-            let status = cluster.hosts[&NodeId::new(node)].node.as_ref().expect("it is up").status();
-            assert_eq!((status.epoch.view, status.is_full), (3, true), "node {node}");
-            assert!(cluster.record(node, &key).is_some(), "node {node}");
-        }
     }
 }
 

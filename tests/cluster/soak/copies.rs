@@ -6,8 +6,8 @@ use std::{fs, io};
 
 use quorate_examples::directory::Directory;
 use quorate_examples::node::{KEYSPACES, RECORDS_FILE};
+use quorate_quorum::protocol::record_version;
 use quorate_quorum::storage::{Key, Redb, Storage as _};
-use quorate_quorum::wire;
 
 /// The record files of the quorum store.
 #[derive(Clone, Debug)]
@@ -62,7 +62,7 @@ fn versions(file: &Path) -> io::Result<Versions> {
     let mut versions = Versions::new();
     for keyspace in KEYSPACES {
         for (key, record) in storage.scan(keyspace, &[], usize::MAX).map_err(io::Error::other)?.records {
-            let version = wire::record_version(&record).map_err(io::Error::other)?;
+            let version = record_version(&record).map_err(io::Error::other)?;
             versions.extend(version.map(|version| (Key::new(keyspace, key), version)));
         }
     }

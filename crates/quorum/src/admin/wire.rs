@@ -15,12 +15,11 @@ use quorate_storage::internal::wire::Reader;
 use quorate_transport::{Access, CallError, Lane};
 
 use super::{AdminError, NodeDetails};
-use crate::types::procedure::{Completed, MemberChange, NewMember, ProcedureError};
-use crate::types::view::{Member, View, Zone};
-use crate::types::wire::{
-    put_bytes, put_key, put_list, put_nodes, put_optional, put_view, read_bytes, read_key, read_nodes,
-    read_view,
+use crate::types::fields::{
+    put_bytes, put_key, put_list, put_nodes, put_optional, read_bytes, read_key, read_nodes,
 };
+use crate::types::procedure::{Completed, MemberChange, NewMember, ProcedureError};
+use crate::types::view::{Member, View, Zone, put_view, read_view};
 
 /// A request, and the node that should run it. Another node that receives it passes it on.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -7,6 +7,6 @@ pub use crate::node::Node;
 #[cfg(feature = "driver")]
 pub use crate::store::QUORUM_PROTOCOL;
 pub use crate::types::io::{HintId, Input, Output, ScanId};
-pub use crate::types::message::{Answer, Ask, Body, CallId, Epoch, Message, Roster, Say};
+pub use crate::types::message::{Epoch, Message};
 pub use crate::types::operation::{Action, Change, Done, Failure, Operation, OperationId, Success};
-pub use crate::types::version::{Ordinal, Stamp};
+pub use crate::types::record::record_version;

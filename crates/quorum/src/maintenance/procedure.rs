@@ -18,9 +18,9 @@ use self::join_watch::JoinWatch;
 use crate::replication::context::Ctx;
 use crate::replication::membership::Membership;
 use crate::replication::peers::Peers;
-use crate::types::envelope::control::{Control, Report};
 use crate::types::error::OUTDATED;
 use crate::types::message::Epoch;
+use crate::types::message::control::{Control, Report};
 use crate::types::procedure::{Completed, Phase, Procedure, ProcedureError, ProcedureId, ProcedureProgress};
 use crate::types::view::Member;
 

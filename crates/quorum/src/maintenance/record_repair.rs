@@ -12,8 +12,8 @@ use quorate_storage::Key;
 use crate::maintenance::schedule::Schedule;
 use crate::replication::context::Ctx;
 use crate::replication::coordinator::{Background, Coordinator};
-use crate::types::envelope::control::Report;
 use crate::types::io::Event;
+use crate::types::message::control::Report;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecordRepair {

@@ -35,9 +35,9 @@ use crate::replication::context::metadata::Standing;
 use crate::replication::context::{Ctx, Deferred};
 use crate::replication::peers::Peers;
 use crate::replication::replica::Job;
-use crate::types::envelope::control::Control;
-use crate::types::envelope::exchange::Page;
 use crate::types::io::{Event, STATE_FILLING, STATE_STANDING};
+use crate::types::message::control::Control;
+use crate::types::message::exchange::Page;
 use crate::types::message::{Body, Epoch};
 use crate::types::view::Zone;
 

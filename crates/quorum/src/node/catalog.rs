@@ -14,9 +14,9 @@ use quorate_storage::internal::restored;
 use quorate_storage::internal::wire::Reader;
 use quorate_storage::{KeyspaceId, Recovered};
 
+use crate::types::fields::read_bytes;
 use crate::types::io::{STATE_CATALOG, STATE_VIEW};
 use crate::types::keyspace::Kind;
-use crate::types::wire::read_bytes;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Catalog(pub(crate) Vec<Listed>);
@@ -50,10 +50,10 @@ impl Catalog {
     #[cfg_attr(not(feature = "driver"), expect(dead_code, reason = "only a `Store` writes the entry"))]
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        crate::types::wire::put_list(&mut out, &self.0, |listed, out| {
+        crate::types::fields::put_list(&mut out, &self.0, |listed, out| {
             out.put_u32_le(listed.keyspace.get());
             out.put_u8(listed.kind.to_u8());
-            crate::types::wire::put_bytes(&Bytes::copy_from_slice(listed.name.as_bytes()), out);
+            crate::types::fields::put_bytes(&Bytes::copy_from_slice(listed.name.as_bytes()), out);
         });
         out.freeze()
     }

@@ -7,8 +7,8 @@ use super::Node;
 use crate::maintenance::state_transfer::send_losses;
 use crate::replication::context::metadata::Leftovers;
 use crate::replication::membership::{caught_up, roster};
-use crate::types::envelope::control::{Control, Report};
 use crate::types::message::Epoch;
+use crate::types::message::control::{Control, Report};
 
 impl Node {
     /// Tells the node the [length of its hint queue](crate::hints::HintQueue::len). Call it about as often as

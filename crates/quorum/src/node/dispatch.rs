@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_storage::error::WireError;
 use quorate_storage::io::Urgency;
 use quorate_storage::{Key, Scanned};
 
@@ -13,11 +12,10 @@ use crate::replication::context::{Asker, Ctx, Deferred};
 use crate::replication::coordinator::{Background, Coordinator, Effect};
 use crate::replication::membership::roster;
 use crate::replication::replica::{Job, Observer, Replica};
-use crate::types::envelope::control::Control;
-use crate::types::envelope::exchange::Exchange;
-use crate::types::envelope::{Envelope, Payload};
 use crate::types::error::Refusal;
 use crate::types::io::ScanId;
+use crate::types::message::control::Control;
+use crate::types::message::exchange::Exchange;
 use crate::types::message::{Answer, Ask, Body, Epoch, Message, Reply, Request};
 use crate::types::record::{Record, Traits};
 
@@ -89,8 +87,8 @@ impl Node {
         loop {
             self.flush();
             let message = if self.peers.is_starting() { None } else { self.cx.outbox.loopback.pop_front() };
-            if let Some(envelope) = message {
-                self.deliver(self.cx.config.node, envelope);
+            if let Some(message) = message {
+                self.deliver(self.cx.config.node, message);
             } else if let Some(action) = self.cx.outbox.pop_durable() {
                 self.run_deferred(action);
             } else {
@@ -114,9 +112,7 @@ impl Node {
             }
             Deferred::Mark { generation, counter } => self.peers.mark_is_durable(cx, generation, counter),
             Deferred::Roster(to) => cx.send(to, Body::Roster(cx.roster.clone()), Urgency::Normal),
-            Deferred::Send { to, epoch, payload } if epoch == cx.epoch => {
-                cx.send(to, *payload, Urgency::Bulk)
-            }
+            Deferred::Send { to, epoch, body } if epoch == cx.epoch => cx.send(to, *body, Urgency::Bulk),
             Deferred::Send { .. } => {}
             Deferred::Transferred { transfer, refused } => {
                 self.transfer.record_stored(cx, transfer, refused);
@@ -138,7 +134,7 @@ impl Node {
     }
 
     /// Handles a message from the network, or holds it until the sender is verified.
-    pub(super) fn receive(&mut self, from: NodeId, decoded: Result<Envelope, WireError>) {
+    pub(super) fn receive(&mut self, from: NodeId, message: Message) {
         let cx = &mut self.cx;
         let peers = &mut self.peers;
         peers.prune(cx);
@@ -149,80 +145,35 @@ impl Node {
         if peers.is_forsaken(from) {
             self.transfer.returned(from);
         }
-        let Ok(envelope) = decoded else { return cx.refuse(from, "malformed protocol extension") };
-        let store = envelope.store;
-        let is_verified = peers.is_verified(cx, from, &envelope);
-        let is_accepted = match &envelope.payload {
-            Payload::Hello(_) | Payload::Outdated | Payload::Ping(_) | Payload::Pong(_) => true,
-            Payload::Base(body) if is_verified => {
+        let store = message.store;
+        let is_verified = peers.is_verified(cx, from, &message);
+        let is_accepted = match &message.body {
+            Body::Hello(_) | Body::Outdated | Body::Ping(_) | Body::Pong(_) => true,
+            Body::Control(_) | Body::List(_) | Body::Listed(_) if is_verified => true,
+            body if is_verified => {
                 if !roster::recognise(cx, from, store, Some(body)) {
                     return;
                 }
                 true
             }
-            Payload::Exchange(_) if is_verified && !roster::recognise(cx, from, store, None) => return,
-            _ if is_verified => true,
-            Payload::Control(control) => match **control {
+            Body::Control(control) => match **control {
                 Control::Seek(_) => true,
                 // The handshake agrees on this view only once both nodes have its plan.
                 Control::View(_) if peers.has_met(from, store) => true,
                 // Nodes with rival views still vote on the next one, for which they need the same roster.
                 _ => control.is_voting() && peers.is_rival(cx, from),
             },
-            Payload::Base(Body::Roster(_)) => peers.is_rival(cx, from),
-            Payload::Base(_) | Payload::List(_) | Payload::Listed(_) | Payload::Exchange(_) => false,
+            Body::Roster(_) => peers.is_rival(cx, from),
+            _ => false,
         };
-        if is_accepted { self.deliver(from, envelope) } else { peers.hold(cx, from, envelope) }
+        if is_accepted { self.deliver(from, message) } else { peers.hold(cx, from, message) }
     }
 
     /// Passes an accepted message to its component.
-    fn deliver(&mut self, from: NodeId, Envelope { store, epoch, payload }: Envelope) {
+    fn deliver(&mut self, from: NodeId, message: Message) {
         let cx = &mut self.cx;
         let peers = &mut self.peers;
-        match payload {
-            Payload::Base(body) => self.dispatch(from, Message { store, epoch, body }),
-            Payload::Hello(hello) => {
-                self.hello_received(from, epoch.view, &hello);
-                self.release_held();
-            }
-            Payload::Outdated => {
-                peers.reject_outdated(cx, from);
-                self.release_held();
-            }
-            Payload::Ping(ping) => peers.ping_received(cx, from, store, ping),
-            Payload::Pong(ping) => peers.pong_received(cx, from, ping),
-            Payload::List(list) => self.scans.requested(cx, from, epoch, list),
-            #[cfg(feature = "driver")]
-            Payload::Listed(listed) => self.scans.listed(cx, from, epoch, listed),
-            #[cfg(not(feature = "driver"))]
-            Payload::Listed(_) => {}
-            Payload::Control(control) => self.control_received(from, store, epoch, *control),
-            Payload::Exchange(exchange) => self.exchange(from, epoch, *exchange),
-        }
-    }
-
-    /// Ends the start if the peers have answered, and handles the held messages that may now pass.
-    pub(super) fn release_held(&mut self) {
-        self.peers.end_start(&self.cx);
-        self.peers.update_clock_check(&mut self.cx);
-        if !self.peers.is_starting() {
-            for node in std::mem::take(&mut self.forsaken_early) {
-                self.forsake(node);
-            }
-        }
-        for _ in 0..self.peers.releasable() {
-            if let Some((from, message)) = self.peers.next_held(&self.cx) {
-                self.flush();
-                self.receive(from, Ok(message));
-            }
-        }
-    }
-
-    /// Routes a message that has a kind of its own in the wire format.
-    fn dispatch(&mut self, from: NodeId, message: Message) {
-        let cx = &mut self.cx;
-        let store = message.store;
-        let epoch = message.epoch;
+        let Message { store, epoch, .. } = message;
         match message.body {
             Body::Request { call, key, manner, ask: Ask::Hint { owner, record } } => {
                 self.handoff.requested(cx, Request { from, epoch, call, key, manner }, owner, record);
@@ -241,8 +192,42 @@ impl Node {
                 self.membership.standing_received(cx, from, epoch, filled, asks);
                 self.complete_views();
             }
-            Body::Pull { .. } => self.peers.greet(cx, from),
+            Body::Pull { .. } => peers.greet(cx, from),
             Body::Compare { .. } => self.maintenance.anti_entropy.receive(cx, from, message),
+            Body::Hello(hello) => {
+                self.hello_received(from, epoch.view, &hello);
+                self.release_held();
+            }
+            Body::Outdated => {
+                peers.reject_outdated(cx, from);
+                self.release_held();
+            }
+            Body::Ping(ping) => peers.ping_received(cx, from, store, ping),
+            Body::Pong(ping) => peers.pong_received(cx, from, ping),
+            Body::List(list) => self.scans.requested(cx, from, epoch, list),
+            #[cfg(feature = "driver")]
+            Body::Listed(listed) => self.scans.listed(cx, from, epoch, listed),
+            #[cfg(not(feature = "driver"))]
+            Body::Listed(_) => {}
+            Body::Control(control) => self.control_received(from, store, epoch, *control),
+            Body::Exchange(exchange) => self.exchange(from, epoch, *exchange),
+        }
+    }
+
+    /// Ends the start if the peers have answered, and handles the held messages that may now pass.
+    pub(super) fn release_held(&mut self) {
+        self.peers.end_start(&self.cx);
+        self.peers.update_clock_check(&mut self.cx);
+        if !self.peers.is_starting() {
+            for node in std::mem::take(&mut self.forsaken_early) {
+                self.forsake(node);
+            }
+        }
+        for _ in 0..self.peers.releasable() {
+            if let Some((from, message)) = self.peers.next_held(&self.cx) {
+                self.flush();
+                self.receive(from, message);
+            }
         }
     }
 

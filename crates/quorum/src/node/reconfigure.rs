@@ -8,9 +8,10 @@ use crate::maintenance::storage_scan::Step;
 use crate::replication::context::metadata::Leftovers;
 use crate::replication::membership::{check_view, roster};
 use crate::replication::peers::Witness;
-use crate::types::envelope::Hello;
 use crate::types::io::Event;
-use crate::types::message::{Epoch, Roster};
+use crate::types::message::Epoch;
+use crate::types::message::handshake::Hello;
+use crate::types::roster::Roster;
 use crate::types::view::{PlannedView, View};
 
 /// Whether a view was read from this node's storage.

@@ -1,6 +1,7 @@
 //! Tests that read or forge the nodes' messages, or their stored entries.
 
 mod cluster;
+mod forged;
 mod pulls;
 mod upgrade;
 

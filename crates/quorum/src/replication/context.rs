@@ -20,16 +20,15 @@ use self::metadata::{Leftovers, Standing};
 pub(crate) use self::outbox::{Asker, Deferred, Outbox};
 pub(crate) use self::time::ClockCheck;
 use crate::types::config::Config;
-use crate::types::crdt::DataType;
-use crate::types::envelope::control::Control;
-use crate::types::envelope::losses::Losses;
-use crate::types::envelope::{Envelope, Payload, compat};
 use crate::types::error::Refusal;
 use crate::types::io::{Event, Output};
-use crate::types::keyspace::Manner;
+use crate::types::keyspace::{DataType, Manner};
 use crate::types::layout::Layout;
-use crate::types::message::{Answer, Ask, Body, CallId, Epoch, Roster};
+use crate::types::message::control::Control;
+use crate::types::message::losses::Losses;
+use crate::types::message::{Answer, Ask, Body, CallId, Epoch, Message};
 use crate::types::progress::Progress;
+use crate::types::roster::Roster;
 use crate::types::version::Ordinals;
 use crate::types::view::{Owners, Plan, PlannedView, View, Zone};
 
@@ -195,21 +194,21 @@ impl Ctx {
     }
 
     /// Queues a message. One to this node itself is handled in the same turn, without being encoded.
-    pub(crate) fn send(&mut self, to: NodeId, payload: impl Into<Payload>, urgency: Urgency) {
-        let envelope = Envelope { store: self.store, epoch: self.epoch, payload: payload.into() };
+    pub(crate) fn send(&mut self, to: NodeId, body: impl Into<Body>, urgency: Urgency) {
+        let message = Message { store: self.store, epoch: self.epoch, body: body.into() };
         if to == self.config.node {
-            self.outbox.loopback.push_back(envelope);
+            self.outbox.loopback.push_back(message);
         } else {
-            if let Payload::Base(Body::Request { .. } | Body::Compare { .. }) = envelope.payload {
+            if let Body::Request { .. } | Body::Compare { .. } = message.body {
                 self.expect_answer(to);
             }
-            self.outbox.push(Output::Send { to, message: compat::encode(envelope), urgency });
+            self.outbox.push(Output::Send { to, message, urgency });
         }
     }
 
     /// Sends to a peer ahead of the queued messages, without causing a handshake or ping.
-    pub(crate) fn send_now(&mut self, to: NodeId, payload: Payload, urgency: Urgency) {
-        self.outbox.release(to, Envelope { store: self.store, epoch: self.epoch, payload }, urgency);
+    pub(crate) fn send_now(&mut self, to: NodeId, body: Body, urgency: Urgency) {
+        self.outbox.release(to, Message { store: self.store, epoch: self.epoch, body }, urgency);
     }
 
     pub(crate) fn send_bulk_request(
@@ -229,13 +228,13 @@ impl Ctx {
 
     /// Sends on the bulk lane once batch `sequence` and the epoch are durable, unless the epoch changes
     /// first.
-    pub(crate) fn send_when_durable(&mut self, sequence: u64, to: NodeId, payload: impl Into<Payload>) {
+    pub(crate) fn send_when_durable(&mut self, sequence: u64, to: NodeId, body: impl Into<Body>) {
         let sequence = sequence.max(self.outbox.epoch_batch);
-        let payload = payload.into();
+        let body = body.into();
         if self.outbox.is_durable(sequence) {
-            self.send(to, payload, Urgency::Bulk);
+            self.send(to, body, Urgency::Bulk);
         } else {
-            self.outbox.defer(sequence, Deferred::Send { to, epoch: self.epoch, payload: Box::new(payload) });
+            self.outbox.defer(sequence, Deferred::Send { to, epoch: self.epoch, body: Box::new(body) });
         }
     }
 

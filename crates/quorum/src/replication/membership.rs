@@ -23,8 +23,9 @@ use self::submitted::{Submitted, begins_change};
 use crate::replication::context::Ctx;
 use crate::replication::context::metadata::Leftovers;
 use crate::replication::peers::{Peers, Witness};
-use crate::types::envelope::control::Votes;
-use crate::types::message::{Body, Epoch, Roster};
+use crate::types::message::control::Votes;
+use crate::types::message::{Body, Epoch};
+use crate::types::roster::Roster;
 use crate::types::view::{PlannedView, View};
 
 #[derive(Clone, Debug)]

@@ -1,7 +1,7 @@
 //! The handshake that precedes all other traffic from a peer.
 //!
 //! Two nodes exchange hellos, and check that they belong to one cluster and place keys alike. Each also
-//! reports the other's last known [`Mark`](crate::types::envelope::Mark), which reveals storage that was
+//! reports the other's last known [`Mark`](crate::types::message::mark::Mark), which reveals storage that was
 //! restored from an old copy. Messages from a peer are held until it has answered in this process
 //! incarnation, and again after a view change.
 //!
@@ -26,19 +26,19 @@ use self::in_flight::{InFlight, Transfer};
 pub(crate) use self::marks::Marks;
 use crate::replication::context::Ctx;
 use crate::replication::context::metadata::Leftovers;
-use crate::types::envelope::addresses::Addresses;
-use crate::types::envelope::{Envelope, Hello, Payload};
 use crate::types::error::OUTDATED;
 use crate::types::io::Event;
-use crate::types::view::{PlannedView, View};
-use crate::types::wire::put_view;
+use crate::types::message::addresses::Addresses;
+use crate::types::message::handshake::Hello;
+use crate::types::message::{Body, Message};
+use crate::types::view::{PlannedView, View, put_view};
 
 /// What this process incarnation knows about other nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
     links: BTreeMap<NodeId, Link>,
     /// Messages that wait for a handshake, with their arrival times.
-    held: VecDeque<(Time, NodeId, Envelope)>,
+    held: VecDeque<(Time, NodeId, Message)>,
     /// Set while the node waits for its first handshakes, and serves nothing.
     starting: Option<Starting>,
     marks: Marks,
@@ -230,7 +230,7 @@ impl Peers {
     }
 
     /// Whether the handshake with a message's sender allows handling the message.
-    pub(crate) fn is_verified(&self, cx: &Ctx, from: NodeId, message: &Envelope) -> bool {
+    pub(crate) fn is_verified(&self, cx: &Ctx, from: NodeId, message: &Message) -> bool {
         if self.is_starting() {
             return false;
         }
@@ -241,7 +241,7 @@ impl Peers {
     }
 
     /// Keeps a message until its sender is verified, and starts that handshake.
-    pub(crate) fn hold(&mut self, cx: &mut Ctx, from: NodeId, message: Envelope) {
+    pub(crate) fn hold(&mut self, cx: &mut Ctx, from: NodeId, message: Message) {
         if self.state(from) != State::Rejected {
             if self.held.len() >= HELD_MAX {
                 self.held.pop_front();
@@ -266,7 +266,7 @@ impl Peers {
 
     /// Returns the oldest held message if its sender is verified. Otherwise requeues it, or drops it if it is
     /// too old.
-    pub(crate) fn next_held(&mut self, cx: &Ctx) -> Option<(NodeId, Envelope)> {
+    pub(crate) fn next_held(&mut self, cx: &Ctx) -> Option<(NodeId, Message)> {
         let patience = 2 * cx.config.handshake_wait();
         let (arrived, from, message) =
             self.held.pop_front().filter(|(at, ..)| cx.now.since(*at) <= patience)?;
@@ -309,7 +309,7 @@ impl Peers {
         if link.greet_at <= cx.now {
             link.greet_at = cx.now + cx.config.handshake_wait() / 5;
             let hello = Hello { asks: true, ..self.hello(cx, peer) };
-            cx.send_now(peer, Payload::Hello(Box::new(hello)), Urgency::Normal);
+            cx.send_now(peer, Body::Hello(Box::new(hello)), Urgency::Normal);
             cx.expect_answer(peer);
         }
     }
@@ -385,7 +385,7 @@ impl Peers {
         }
         if theirs.asks {
             let answer = Hello { asks, answers: Some(theirs.boot), ..ours };
-            cx.send_now(from, Payload::Hello(Box::new(answer)), Urgency::Normal);
+            cx.send_now(from, Body::Hello(Box::new(answer)), Urgency::Normal);
         }
         if conflict.is_none() {
             self.adopt_cluster(cx, theirs);

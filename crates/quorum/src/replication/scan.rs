@@ -14,9 +14,8 @@ use quorate_storage::internal::keys::after;
 use quorate_storage::io::Urgency;
 
 use crate::replication::context::Ctx;
-use crate::types::envelope::{List, Listed, Payload};
 use crate::types::io::ScanId;
-use crate::types::message::Epoch;
+use crate::types::message::{Body, Epoch, List, Listed};
 use crate::types::record::{Record, Stored};
 
 #[derive(Clone, Debug, Default)]
@@ -65,7 +64,7 @@ impl Scans {
         if to == cx.config.node {
             return self.listed(cx, to, cx.epoch, listed);
         }
-        cx.send_now(to, Payload::Listed(listed), Urgency::Normal);
+        cx.send_now(to, Body::Listed(listed), Urgency::Normal);
     }
 }
 

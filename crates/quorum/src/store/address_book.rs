@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use super::formation::keep_in_touch;
 use crate::types::config::Seed;
-use crate::types::envelope::addresses::Addresses;
+use crate::types::message::addresses::Addresses;
 
 /// Gives the transport the addresses that it lacks. Those from the application or from gossip stay.
 pub(super) struct AddressBook {

@@ -13,8 +13,8 @@ pub use self::map::Map;
 pub use self::set::Set;
 use super::handle::Handle;
 use super::{KeyspaceError, Store, StoreError};
-use crate::types::crdt::{DataType, Update};
-use crate::types::keyspace::Kind;
+use crate::types::crdt::Update;
+use crate::types::keyspace::{DataType, Kind};
 use crate::types::operation::{Action, Done};
 
 /// # Sets, maps and counters

@@ -19,19 +19,17 @@ use quorate_driver::network::Network;
 use quorate_driver::seed::{ADDRESSES_MAX, Findings, Listed, Obstacle, meet, require_dial};
 use quorate_storage::error::{StartError, WireError};
 use quorate_storage::internal::LOG_TARGET;
-use quorate_transport::{Incoming, Message, NodeIdentity, ProtocolId, Status, StatusCode, Transport};
+use quorate_transport::{Incoming, NodeIdentity, ProtocolId, Status, StatusCode, Transport};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::introduction::{Introduction, QUESTION};
 use crate::types::config::{Seed, Start};
-use crate::types::envelope::addresses::Addresses;
-use crate::types::envelope::control::Control;
-use crate::types::envelope::{Envelope, Payload, compat};
-use crate::types::message::Epoch;
-use crate::types::view::{Member, View};
-use crate::types::wire;
+use crate::types::message::addresses::Addresses;
+use crate::types::message::control::Control;
+use crate::types::message::{Body, Epoch, Message};
+use crate::types::view::{Member, View, put_view};
 
 /// The cluster with which a node starts.
 pub(super) struct Found {
@@ -80,8 +78,8 @@ pub(super) async fn find_cluster(
     let listening = state.clone();
     let answering = state.clone();
     let on_message = move |from: NodeIdentity, message: Incoming| {
-        match compat::decode(wire::decode(message.body)?)?.payload {
-            Payload::Control(control) => match *control {
+        match Message::decode(message.body)?.body {
+            Body::Control(control) => match *control {
                 // Both members and empty processes ask this, and only an answer tells them apart.
                 Control::Seek(addresses) => {
                     listening.note_address(from.node, addresses);
@@ -95,7 +93,7 @@ pub(super) async fn find_cluster(
                 }
                 _ => listening.saw_store(from.node),
             },
-            Payload::Hello(hello) => {
+            Body::Hello(hello) => {
                 listening.note_address(from.node, hello.addresses);
                 listening.saw_store(from.node);
             }
@@ -148,10 +146,9 @@ pub(super) async fn keep_in_touch(transport: Arc<dyn Transport>, protocol: Proto
 }
 
 fn ask_for_view(transport: &dyn Transport, protocol: ProtocolId, node: NodeId) {
-    let payload = Control::Seek(own_address(transport)).into();
-    let envelope = Envelope { store: StoreId::new(0), epoch: Epoch::default(), payload };
-    let request = wire::encode_whole(&compat::encode(envelope));
-    let _ = transport.try_send(node, Message::new(protocol, request));
+    let body = Control::Seek(own_address(transport)).into();
+    let request = Message { store: StoreId::new(0), epoch: Epoch::default(), body }.encode();
+    let _ = transport.try_send(node, quorate_transport::Message::new(protocol, request));
 }
 
 pub(super) fn own_address(transport: &dyn Transport) -> Addresses {
@@ -213,7 +210,8 @@ impl Search<'_> {
     async fn introduce(&self, peer: NodeId) -> Result<Introduction, String> {
         ask_for_view(self.transport, self.protocol, peer);
         sleep(self.seed.interval / 2).await;
-        let call = Message::new(self.protocol, QUESTION).within(self.seed.interval.max(CALL_TIMEOUT_MIN));
+        let call = quorate_transport::Message::new(self.protocol, QUESTION)
+            .within(self.seed.interval.max(CALL_TIMEOUT_MIN));
         let answer = self.transport.call(peer, call).await.map_err(|error| error.to_string())?;
         Introduction::decode(answer).map_err(|error| error.to_string())
     }
@@ -234,7 +232,7 @@ impl Search<'_> {
         let members = BTreeMap::from_iter(findings.nodes().chain([(node, &*own)]).map(located));
         let view = View::new(self.replicas, members.into_values());
         let mut bytes = BytesMut::new();
-        wire::put_view(&view, &mut bytes);
+        put_view(&view, &mut bytes);
         own.view = xxh3_64(&bytes) | 1;
         let mut views = findings.nodes().map(|(peer, theirs)| (peer, theirs.view)).chain([(node, shown)]);
         if let Some((other, _)) = views.find(|(_, view)| *view != own.view) {

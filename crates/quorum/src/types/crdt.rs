@@ -10,4 +10,3 @@ mod update;
 pub use self::snapshot::{Fields, Members, count_from_bytes};
 pub(crate) use self::state::State;
 pub use self::update::Update;
-pub(crate) use crate::types::keyspace::DataType;

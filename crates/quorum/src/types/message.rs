@@ -1,6 +1,12 @@
-//! Messages of the leaderless protocol.
+//! The messages that nodes send each other. [`wire`](crate::types::wire) encodes them.
 
-use std::collections::BTreeMap;
+pub(crate) mod addresses;
+pub(crate) mod control;
+pub(crate) mod exchange;
+pub(crate) mod handshake;
+pub(crate) mod losses;
+pub(crate) mod mark;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,21 +15,27 @@ use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::{BootId, NodeId, StoreId};
 use quorate_storage::{Key, KeyspaceId};
 
+use self::control::Control;
+use self::exchange::Exchange;
+use self::handshake::{Hello, Ping};
 use crate::types::error::Refusal;
 use crate::types::keyspace::Manner;
+use crate::types::roster::Roster;
 use crate::types::session::Dependencies;
 use crate::types::version::Ordinal;
 use crate::types::view::View;
 
-/// A message of the leaderless protocol, encoded by [`wire`](crate::wire).
+/// A message from one node to another. A driver passes it from the sender's
+/// [`Output::Send`](crate::protocol::Output::Send) to the recipient's
+/// [`Input::Message`](crate::protocol::Input::Message), with [`encode`](Self::encode) and
+/// [`decode`](Self::decode) if it crosses a network.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
     /// The sender's store ID, to which its acknowledgements are bound.
-    pub store: StoreId,
+    pub(crate) store: StoreId,
     /// The sender's epoch.
-    pub epoch: Epoch,
-    /// The payload.
-    pub body: Body,
+    pub(crate) epoch: Epoch,
+    pub(crate) body: Body,
 }
 
 /// The version of the cluster configuration. Acknowledgements from different epochs are not counted together.
@@ -31,29 +43,19 @@ pub struct Message {
 pub struct Epoch {
     /// The epoch of the [`View`].
     pub view: u64,
-    /// The hash of the [`Roster`].
+    /// The hash of the roster, which has each node's store ID.
     pub roster: u64,
-}
-
-/// The registered store ID of each node.
-///
-/// A node that lost its storage registers a new store ID under the next generation. The roster's hash is part
-/// of the [`Epoch`], so an acknowledgement from the lost storage cannot form a quorum with later ones.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Roster {
-    /// The generation and store ID of each node.
-    pub stores: BTreeMap<NodeId, (u32, StoreId)>,
 }
 
 /// Matches a reply to its request: one round of one operation in one process incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct CallId {
+pub(crate) struct CallId {
     /// The coordinator's process incarnation.
-    pub boot: BootId,
+    pub(crate) boot: BootId,
     /// The operation.
-    pub operation: u64,
+    pub(crate) operation: u64,
     /// The round of the operation. Answers to another round are not counted.
-    pub attempt: u32,
+    pub(crate) attempt: u32,
 }
 
 impl CallId {
@@ -79,9 +81,9 @@ pub(crate) struct Reply {
     pub(crate) call: CallId,
 }
 
-/// The payload of a [`Message`].
+/// What a [`Message`] says.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Body {
+pub(crate) enum Body {
     /// A request from a coordinator to a replica.
     Request {
         /// The request ID.
@@ -139,12 +141,49 @@ pub enum Body {
         /// The encoded [`reconcile`](quorate_storage::reconcile) message.
         bytes: Bytes,
     },
+    Hello(Box<Hello>),
+    /// A hello, or the answer to one, from a peer whose release is too old to work with.
+    Outdated,
+    Ping(Ping),
+    /// Echoes a ping. The mark is omitted if it was not recorded.
+    Pong(Ping),
+    List(List),
+    Listed(Listed),
+    Control(Box<Control>),
+    Exchange(Box<Exchange>),
+}
+
+impl From<Control> for Body {
+    fn from(control: Control) -> Self {
+        Self::Control(Box::new(control))
+    }
+}
+
+impl From<Exchange> for Body {
+    fn from(exchange: Exchange) -> Self {
+        Self::Exchange(Box::new(exchange))
+    }
+}
+
+/// Requests up to `limit` keys, from `from` on.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct List {
+    pub(crate) id: u64,
+    pub(crate) from: Key,
+    pub(crate) limit: u32,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Listed {
+    pub(crate) id: u64,
+    pub(crate) keys: Vec<Bytes>,
+    /// The first key that was not examined, unless the keyspace has ended.
+    pub(crate) next: Option<Bytes>,
 }
 
 /// The role of an anti-entropy message.
-#[doc(alias = "anti-entropy message kind")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub enum Say {
+pub(crate) enum Say {
     /// A message from the initiator.
     Question,
     /// A reply from the responder.
@@ -155,7 +194,7 @@ pub enum Say {
 
 /// A coordinator's request to a replica.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Ask {
+pub(crate) enum Ask {
     /// Return the record.
     Read,
     /// Return the record's digest.
@@ -208,7 +247,7 @@ pub enum Ask {
 
 /// A replica's reply to a coordinator.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Answer {
+pub(crate) enum Answer {
     /// The record, if any. For [`Ask::Mint`], the durable record that includes the new value.
     Record(Option<Bytes>),
     /// The record's digest; zero without one.

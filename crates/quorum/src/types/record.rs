@@ -15,6 +15,7 @@ pub(crate) use stored::{SUFFIX_BYTES, Stored};
 use bytes::{Bytes, BytesMut};
 use quorate_clocks::DottedSet;
 use quorate_core::Time;
+use quorate_storage::error::WireError;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::types::crdt::State;
@@ -385,3 +386,18 @@ pub(crate) fn copy_digest(bytes: &Bytes, manner: Manner) -> u128 {
 
 #[cfg(test)]
 mod tests;
+
+/// Returns a digest of a stored record's version, for checking convergence from outside the cluster.
+///
+/// Converged replicas have equal digests, although their bytes can differ in local write times and Paxos
+/// promises. `None` is equivalent to no record.
+///
+/// # Errors
+///
+/// Fails if the record is corrupt.
+pub fn record_version(record: &Bytes) -> Result<Option<u128>, WireError> {
+    // Without the key, only the record's own checksum can be verified.
+    let suffix = if Record::check(record).is_ok() { 0 } else { SUFFIX_BYTES };
+    let record = record.slice(..record.len().saturating_sub(suffix));
+    Ok(Traits::of(Some(&Record::decode(&record)?), Some(&record)).version)
+}

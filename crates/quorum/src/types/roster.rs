@@ -1,14 +1,27 @@
-//! How rosters merge, so that all nodes come to know each node by the same store.
+//! The roster, its encoding, and how rosters merge so that all nodes come to know each node by the same store.
 
+use std::collections::BTreeMap;
+
+use bytes::{BufMut, BytesMut};
 use quorate_core::{NodeId, StoreId};
+use quorate_storage::error::WireError;
+use quorate_storage::internal::wire::Reader;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::types::message::Roster;
+/// The registered store ID of each node.
+///
+/// A node that lost its storage registers a new store ID under the next generation. The roster's hash is part
+/// of the [`Epoch`](crate::protocol::Epoch), so an acknowledgement from the lost storage cannot form a quorum with later ones.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Roster {
+    /// The generation and store ID of each node.
+    pub(crate) stores: BTreeMap<NodeId, (u32, StoreId)>,
+}
 
 impl Roster {
     /// The hash used in the [`Epoch`](crate::protocol::Epoch). It omits the initial members' first stores,
     /// which nodes learn gradually and which have no predecessor.
-    pub fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         let mut bytes = Vec::new();
         for (node, (generation, store)) in self.stores.iter().filter(|(_, (generation, _))| *generation > 0) {
             bytes.extend_from_slice(&node.get().to_le_bytes());
@@ -59,6 +72,28 @@ impl Roster {
         }
         is_news
     }
+}
+
+/// Writes each node's ID, generation and store ID.
+pub(crate) fn put_roster(roster: &Roster, head: &mut BytesMut) {
+    head.put_u32_le(roster.stores.len() as u32);
+    for (node, (generation, store)) in &roster.stores {
+        head.put_u64_le(node.get());
+        head.put_u32_le(*generation);
+        head.put_u128_le(store.get());
+    }
+}
+
+pub(crate) fn read_roster(reader: &mut Reader) -> Result<Roster, WireError> {
+    let mut roster = Roster::default();
+    for _ in 0..reader.count(28)? {
+        let node = NodeId::new(reader.u64()?);
+        if roster.stores.last_key_value().is_some_and(|(last, _)| *last >= node) {
+            return Err(WireError::Field("roster"));
+        }
+        roster.stores.insert(node, (reader.u32()?, StoreId::new(reader.u128()?)));
+    }
+    Ok(roster)
 }
 
 /// The maximum number of generations that a node may advance unobserved.

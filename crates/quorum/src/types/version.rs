@@ -8,11 +8,11 @@ use quorate_storage::internal::wire::Reader;
 /// The timestamp of a last-writer-wins value. The later one wins, and the store ID breaks ties.
 #[doc(alias = "timestamp")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub struct Stamp {
+pub(crate) struct Stamp {
     /// The hybrid logical clock reading.
-    pub hybrid: HybridStamp,
+    pub(crate) hybrid: HybridStamp,
     /// The coordinator's store ID.
-    pub store: StoreId,
+    pub(crate) store: StoreId,
 }
 
 /// A cluster-wide unique version number: an ABD tag or a Paxos ballot.
@@ -21,11 +21,11 @@ pub struct Stamp {
 /// could crash during a write and then give the same tag to a different value.
 #[doc(alias = "ballot")]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub struct Ordinal {
+pub(crate) struct Ordinal {
     /// The Lamport counter.
-    pub counter: u64,
+    pub(crate) counter: u64,
     /// The issuer's store ID, or an ID that it has derived from that one at a restart or restore.
-    pub store: StoreId,
+    pub(crate) store: StoreId,
 }
 
 impl Ordinal {
@@ -34,7 +34,7 @@ impl Ordinal {
     }
 
     /// The smallest ordinal.
-    pub const ZERO: Self = Self { counter: 0, store: StoreId::new(0) };
+    pub(crate) const ZERO: Self = Self { counter: 0, store: StoreId::new(0) };
 }
 
 /// Issues counters that no earlier process incarnation of this store has used.

@@ -8,8 +8,11 @@ pub use strategy::{Placed, Strategy, ZonedRendezvous};
 
 use std::fmt;
 
+use bytes::{BufMut, BytesMut};
 use quorate_core::NodeId;
 use quorate_storage::Key;
+use quorate_storage::error::WireError;
+use quorate_storage::internal::wire::{NONE, Reader, ReaderExt};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::types::level::Shape;
@@ -256,3 +259,52 @@ impl Owners {
 pub(crate) fn shape_of(members: &[Member]) -> Shape {
     Shape::new(members.iter().map(|member| (member.zone, 1)))
 }
+
+/// Writes the epoch, the replication factor, the members and the next members. The maximum count stands for
+/// no next members.
+pub(crate) fn put_view(view: &View, head: &mut BytesMut) {
+    head.put_u64_le(view.epoch);
+    head.put_u8(view.replicas);
+    put_members(&view.members, head);
+    match &view.next {
+        Some(next) => put_members(next, head),
+        None => head.put_u32_le(NONE),
+    }
+}
+
+fn put_members(members: &[Member], head: &mut BytesMut) {
+    head.put_u32_le(members.len() as u32);
+    for member in members {
+        head.put_u64_le(member.node.get());
+        head.put_u64_le(member.host);
+        head.put_u32_le(member.zone.get());
+    }
+}
+
+pub(crate) fn read_view(reader: &mut Reader) -> Result<View, WireError> {
+    let epoch = reader.u64()?;
+    let replicas = reader.u8()?;
+    let count = reader.count(MEMBER_BYTES)?;
+    let members = read_members(reader, count)?;
+    let next = match reader.optional_length()? {
+        Some(count) => {
+            let count = reader.room_for(count, MEMBER_BYTES)?;
+            Some(read_members(reader, count)?)
+        }
+        None => None,
+    };
+    let view = View { epoch, replicas, members, next };
+    view.validate().map_err(|_| WireError::Field("view"))?;
+    Ok(view)
+}
+
+fn read_members(reader: &mut Reader, count: usize) -> Result<Vec<Member>, WireError> {
+    (0..count)
+        .map(|_| {
+            let node = NodeId::new(reader.u64()?);
+            Ok(Member { node, host: reader.u64()?, zone: Zone::new(reader.u32()?) })
+        })
+        .collect()
+}
+
+const MEMBER_BYTES: usize = 20;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use quorate_core::{Core, NodeId, Time};
+use quorate_quorum::Level;
 use quorate_quorum::config::Start;
 use quorate_quorum::keyspace::Context;
-use quorate_quorum::protocol::{Action, Input};
-use quorate_quorum::{Level, wire};
+use quorate_quorum::protocol::{Action, Input, Message};
 
 use crate::cluster::{LATEST, SansIoCluster, key, plain};
 
@@ -60,8 +60,10 @@ impl Uplinks {
             (arrived, self.queue) =
                 std::mem::take(&mut self.queue).into_iter().partition(|(at, ..)| *at <= cluster.now);
             for (_, from, to, bytes) in arrived {
-                cluster
-                    .input(to, Input::Message { from, message: wire::decode(bytes).expect("what was sent") });
+                cluster.input(
+                    to,
+                    Input::Message { from, message: Message::decode(bytes).expect("what was sent") },
+                );
             }
             for node in cluster.hosts.keys().copied().collect::<Vec<_>>() {
                 if cluster.hosts[&node]

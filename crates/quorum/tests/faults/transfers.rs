@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use quorate_quorum::procedure::{MemberChange, ProcedureError};
-use quorate_quorum::wire::record_version;
+use quorate_quorum::protocol::record_version;
 use quorate_storage::{Key, Recovered, Scanned, StorageError, Write};
 use quorate_transport::faulty::{Faults, Faulty};
 use tokio::time::sleep;

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_core::NodeId;
+use quorate_quorum::Level;
 use quorate_quorum::config::Start;
-use quorate_quorum::protocol::{Action, Body, Change, Done, Input, Message};
+use quorate_quorum::protocol::{Action, Change, Done, Input};
 use quorate_quorum::status::Event;
 use quorate_quorum::view::Member;
-use quorate_quorum::{Level, wire};
 
 use super::{put, read, values};
 use crate::cluster::{CAUSAL, CONSENSUS, LATEST, REGISTER, SansIoCluster, Steps, bytes, key, plain};

@@ -2,7 +2,6 @@
 
 mod caps;
 mod clocks;
-mod damaged;
 mod hints;
 mod members;
 mod registers;

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, Outcome, StoreId};
+use quorate_core::{NodeId, Outcome};
 use quorate_quorum::config::Start;
-use quorate_quorum::protocol::{Action, Answer, Ask, Body, Change, Done, Input, Message, Ordinal, Success};
+use quorate_quorum::protocol::{Action, Change, Done, Input, Success};
 use quorate_quorum::view::Member;
-use quorate_quorum::wire;
 
 use super::owners_of;
 use crate::cluster::{CONSENSUS, REGISTER, SansIoCluster, Steps, bytes, key, plain};
@@ -218,46 +217,4 @@ fn a_change_after_a_deletion_by_the_same_node_is_done() {
             assert_eq!(cluster.record(1, &key), None);
         }
     }
-}
-
-/// Anti-entropy delivers the accepted value without the ballot that was promised with it.
-#[test]
-fn a_repeated_accept_still_promises_the_next_ballot() {
-    let mut cluster = SansIoCluster::new(3, 2, plain);
-    cluster.run_for(Duration::from_secs(1));
-    let key = key(CONSENSUS, "c");
-    cluster.submit(1, &key, Action::Change(Change::Set(Some(bytes("a")))), None);
-    let (one, three) = (NodeId::new(1), NodeId::new(3));
-    let accept = loop {
-        let found = cluster.mail.iter().find_map(|(_, to, bytes)| {
-            let message = wire::decode(bytes.clone()).expect("what was sent");
-            let is_accept = matches!(&message.body, Body::Request { ask: Ask::Accept { .. }, .. });
-            (*to == three && is_accept).then_some(message)
-        });
-        match found {
-            Some(found) => break found,
-            None => assert!(cluster.step()),
-        }
-    };
-    cluster.cut = vec![(2, 3)];
-    cluster.mail.clear();
-    let Body::Request { call, manner, ask: Ask::Accept { proposal, promise }, .. } = accept.body.clone()
-    else {
-        panic!("it was found by that")
-    };
-    let promise = promise.expect("a proposer wants the next ballot with it");
-    let mut ask = |ask| {
-        let body = Body::Request { call, key: key.clone(), manner, ask };
-        cluster.input(three, Input::Message { from: one, message: Message { body, ..accept.clone() } });
-        cluster.run_for(Duration::from_millis(20));
-        let answers = cluster.hosts[&three].sent.clone();
-        answers.into_iter().rev().find_map(|message| match message.body {
-            Body::Reply { answer, .. } => Some(answer),
-            _ => None,
-        })
-    };
-    assert_eq!(ask(Ask::Accept { proposal: proposal.clone(), promise: None }), Some(Answer::Done));
-    assert_eq!(ask(Ask::Accept { proposal, promise: Some(promise) }), Some(Answer::Done));
-    let between = Ordinal { counter: promise.counter - 1, store: StoreId::new(u128::MAX) };
-    assert_eq!(ask(Ask::Prepare { ballot: between }), Some(Answer::Outbid(promise)));
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, Rng, Time};
+use quorate_quorum::View;
 use quorate_quorum::error::Error;
 use quorate_quorum::hints::{Due, HintQueue};
 use quorate_quorum::procedure::{Procedure, ProcedureId};
 use quorate_quorum::protocol::{Input, Message, Node as Replica, Operation, OperationId, Output, Success};
-use quorate_quorum::{View, wire};
 use quorate_sim::faults::DiskPromise;
 use quorate_sim::node::{Start, WallClock};
 use quorate_sim::{Action, Event, Node, Violation};
@@ -277,7 +277,7 @@ impl Host {
         }
         let busy = self.busy.entry(to).or_insert(self.now);
         if busy.since(self.now) < Duration::from_millis(200) {
-            let bytes = wire::encode_whole(&message).len() as u64;
+            let bytes = message.encode().len() as u64;
             *busy = self.now.max(*busy) + Duration::from_secs(bytes) / self.options.bytes_per_second;
             self.actions
                 .push_back(Action::After { delay: busy.since(self.now), task: Task::Sent(to, message) });
@@ -374,7 +374,7 @@ impl Node for Host {
     }
 
     fn digest(message: &Message) -> Option<u64> {
-        Some(xxhash_rust::xxh3::xxh3_64(&wire::encode_whole(message)))
+        Some(xxhash_rust::xxh3::xxh3_64(&message.encode()))
     }
 
     fn is_disk_task(task: &Task) -> bool {

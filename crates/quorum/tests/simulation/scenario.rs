@@ -10,9 +10,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Rng, Time};
+use quorate_quorum::View;
 use quorate_quorum::error::Error;
 use quorate_quorum::view::{Member, Strategy, ZonedRendezvous};
-use quorate_quorum::{View, wire};
 use quorate_sim::check::Budget;
 use quorate_sim::check::causal::{Causality, causal};
 use quorate_sim::check::models::CasRegister;
@@ -399,7 +399,9 @@ fn is_alike(world: &World<Host>, view: &View, key: &Key) -> bool {
     for (id, host) in world.alive() {
         let record = host.records().get(key);
         if owners.contains(&id) {
-            let Ok(version) = record.map_or(Ok(None), wire::record_version) else { return false };
+            let Ok(version) = record.map_or(Ok(None), quorate_quorum::protocol::record_version) else {
+                return false;
+            };
             records.insert(version);
         } else if record.is_some() {
             return false;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, Rng, StoreId, Time};
 use quorate_quorum::config::{AskFirst, Start};
 use quorate_quorum::keyspace::Context;
-use quorate_quorum::protocol::{Action, Body, Input, Message, Node, Operation, OperationId, Output};
+use quorate_quorum::protocol::{Action, Input, Message, Node, Operation, OperationId, Output};
 use quorate_quorum::view::{Member, Strategy, ZonedRendezvous};
 use quorate_quorum::{Config, Keyspace, Level, View};
 use quorate_storage::{Key, KeyspaceId, Recovered, Write};
@@ -59,9 +59,8 @@ pub(crate) struct World {
 /// How long reads or writes at a quorum take, one after another.
 pub(crate) fn latencies(ask: AskFirst, writes: bool, count: usize) -> Vec<Duration> {
     // The whole round-trip delay is applied to the response.
-    let delay = |message: &Message, rng: &mut Rng| match message.body {
-        Body::Reply { .. } => answer_time(rng),
-        _ => Duration::ZERO,
+    let delay = |message: &Message, rng: &mut Rng| {
+        if crate::cluster::is_reply(&message.encode()) { answer_time(rng) } else { Duration::ZERO }
     };
     let mut world = World::found(NODES, ask, delay);
     let all: Vec<Member> = (1..=NODES).map(|node| Member::new(NodeId::new(node))).collect();

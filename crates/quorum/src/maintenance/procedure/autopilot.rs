@@ -22,7 +22,7 @@ use super::{AUTOMATIC, Run};
 use crate::replication::context::Ctx;
 use crate::replication::membership::Membership;
 use crate::replication::peers::Peers;
-use crate::types::envelope::control::{Control, Report};
+use crate::types::message::control::{Control, Report};
 use crate::types::procedure::{MemberChange, Procedure, ProcedureError, Sizing};
 use crate::types::view::Member;
 

@@ -12,7 +12,7 @@ use super::AUTOMATIC;
 use crate::replication::context::Ctx;
 use crate::replication::membership::Membership;
 use crate::replication::peers::Peers;
-use crate::types::envelope::control::Control;
+use crate::types::message::control::Control;
 
 /// One member's watch over the joining nodes of one view.
 #[derive(Clone, Debug)]

@@ -9,9 +9,9 @@ use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
 use crate::replication::context::Ctx;
-use crate::types::envelope::control::Report;
+use crate::types::fields::{put_key, put_list, read_key};
 use crate::types::io::{Event, STATE_LOST};
-use crate::types::wire::{put_key, put_list, read_key};
+use crate::types::message::control::Report;
 
 /// The view epoch of the last state transfer that found any, and some of its keys.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -13,7 +13,7 @@ use super::{Cursor, Mode, StateTransfer, Transfer};
 use crate::replication::context::Ctx;
 use crate::replication::membership::caught_up;
 use crate::replication::peers::Peers;
-use crate::types::envelope::control::Report;
+use crate::types::message::control::Report;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Merges {

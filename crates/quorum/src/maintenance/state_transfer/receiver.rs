@@ -13,7 +13,7 @@ use super::{Mode, register};
 use crate::replication::context::{Asker, Ctx, Role};
 use crate::replication::peers::Peers;
 use crate::replication::replica::Job;
-use crate::types::envelope::exchange::{Exchange, Page, Pull, Scope};
+use crate::types::message::exchange::{Exchange, Page, Pull, Scope};
 use crate::types::view::Zone;
 
 #[derive(Clone, Debug)]

@@ -8,7 +8,7 @@ use quorate_core::NodeId;
 use quorate_storage::Key;
 
 use crate::replication::context::Ctx;
-use crate::types::envelope::control::Report;
+use crate::types::message::control::Report;
 use crate::types::record::{Record, Takeover};
 use crate::types::view::Member;
 

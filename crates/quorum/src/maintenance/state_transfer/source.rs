@@ -16,9 +16,9 @@ use super::targets::{TransferTargets, gains};
 use crate::maintenance::record_repair::RecordRepair;
 use crate::replication::context::{Ctx, PAGE_BYTES_MAX};
 use crate::replication::peers::Peers;
-use crate::types::envelope::exchange::{Exchange, Page, Pull, Scope};
 use crate::types::error::Refusal;
 use crate::types::io::ScanId;
+use crate::types::message::exchange::{Exchange, Page, Pull, Scope};
 use crate::types::message::{Answer, Ask, Body, Epoch, Reply};
 use crate::types::record::{Record, Stored, copy_digest};
 

@@ -12,9 +12,9 @@ use quorate_storage::Key;
 use quorate_storage::io::Urgency;
 
 use crate::replication::context::Ctx;
-use crate::types::envelope::exchange::Exchange;
 use crate::types::error::Refusal;
 use crate::types::keyspace::Manner;
+use crate::types::message::exchange::Exchange;
 use crate::types::message::{Answer, Ask, Reply};
 use crate::types::record::{Record, Stored, digest};
 

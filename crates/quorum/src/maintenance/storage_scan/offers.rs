@@ -8,7 +8,7 @@ use quorate_storage::Key;
 use crate::replication::context::metadata::Leftovers;
 use crate::replication::context::{Asker, Ctx};
 use crate::replication::replica::Job;
-use crate::types::envelope::exchange::Exchange;
+use crate::types::message::exchange::Exchange;
 
 /// At most one open offer of each peer.
 #[derive(Clone, Debug, Default)]

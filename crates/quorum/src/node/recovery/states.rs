@@ -20,18 +20,17 @@ use crate::replication::context::metadata::{Standing, Views};
 use crate::replication::peers::{Marks, origin};
 use crate::replication::replica::{Counters, DotsEntry};
 use crate::types::config::{Config, Start};
-use crate::types::envelope::addresses::Addresses;
-use crate::types::envelope::control::Votes;
-use crate::types::envelope::losses::Losses;
 use crate::types::io::{
     STATE_ADDRESSES, STATE_CLOCK, STATE_DOTS, STATE_ENCODING, STATE_FEATURES, STATE_FILLING, STATE_FLOOR,
     STATE_JOINING, STATE_LOSSES, STATE_LOST, STATE_MARKS, STATE_ORDINALS, STATE_PLAN, STATE_ROSTER,
     STATE_STANDING, STATE_STOPPED, STATE_UNMERGED, STATE_VIEW, STATE_VOTES,
 };
 use crate::types::layout::Entry;
-use crate::types::message::Roster;
+use crate::types::message::addresses::Addresses;
+use crate::types::message::control::Votes;
+use crate::types::message::losses::Losses;
+use crate::types::roster::{Roster, read_roster};
 use crate::types::view::{Plan, PlannedView, View};
-use crate::types::wire::read_roster;
 
 /// The decoded entries.
 pub(super) struct States {

@@ -15,7 +15,7 @@ use quorate_quorum::protocol::{
 use quorate_quorum::session::Token;
 use quorate_quorum::status::Event;
 use quorate_quorum::view::{Member, Zone};
-use quorate_quorum::{Config, View, wire};
+use quorate_quorum::{Config, View};
 use quorate_storage::io::WriteId;
 use quorate_storage::{Key, KeyspaceId, Recovered, Scanned, StateName, Write};
 
@@ -97,7 +97,7 @@ pub(crate) struct SansIoCluster {
     pub(crate) replayed: Vec<Delivery>,
     /// A node whose record reads are stalled, and their pending results.
     pub(crate) stalled: Option<(NodeId, Vec<Input>)>,
-    /// Messages other than protocol extensions.
+    /// Messages other than those that a write carries.
     pub(crate) sent: u64,
     pub(crate) sent_bytes: u64,
 }
@@ -225,13 +225,13 @@ impl SansIoCluster {
             match output {
                 Output::Send { to, message, .. } => {
                     assert_ne!(to, id, "a node handles its own messages internally");
-                    let bytes = wire::encode_whole(&message);
+                    let bytes = message.encode();
                     assert_eq!(
-                        wire::decode(bytes.clone()).as_ref(),
+                        Message::decode(bytes.clone()).as_ref(),
                         Ok(&message),
                         "the layout loses nothing"
                     );
-                    self.sent += u64::from(!is_extension(&message));
+                    self.sent += u64::from(!is_carried(&bytes));
                     self.sent_bytes += bytes.len() as u64;
                     self.mail.push((id, to, bytes));
                     host.sent.push_back(message);
@@ -306,7 +306,7 @@ impl SansIoCluster {
         if self.rng.chance(self.double) {
             self.mail.push((from, to, bytes.clone()));
         }
-        let message = wire::decode(bytes).expect("what was sent");
+        let message = Message::decode(bytes).expect("what was sent");
         self.input(to, Input::Message { from, message });
         true
     }
@@ -409,7 +409,7 @@ impl SansIoCluster {
             .partition(|(sender, receiver, _)| (*sender, *receiver) == (from, to));
         self.mail = later;
         for (_, _, bytes) in now {
-            let message = wire::decode(bytes).expect("what was sent");
+            let message = Message::decode(bytes).expect("what was sent");
             self.input(to, Input::Message { from, message });
         }
     }
@@ -501,10 +501,23 @@ impl Steps for View {
     }
 }
 
-/// Whether a message is a handshake, mark or listing.
-fn is_extension(message: &Message) -> bool {
-    matches!(&message.body, quorate_quorum::protocol::Body::Request { call, .. } if call.operation == 0)
+/// Whether an encoded message is a write that carries a handshake, a mark or a listing. It has operation zero.
+fn is_carried(bytes: &[u8]) -> bool {
+    bytes[1] == REQUEST && bytes[42..50] == [0; 8]
 }
+
+/// Whether an encoded message is a request to write a record.
+pub(crate) fn is_write(bytes: &[u8]) -> bool {
+    bytes[1] == REQUEST && bytes[63] == 4
+}
+
+pub(crate) fn is_reply(bytes: &[u8]) -> bool {
+    bytes[1] == REPLY
+}
+
+/// The kinds in a message's second byte.
+const REQUEST: u8 = 1;
+const REPLY: u8 = 2;
 
 pub(crate) const CAUSAL: KeyspaceId = KeyspaceId::new(1);
 pub(crate) const LATEST: KeyspaceId = KeyspaceId::new(2);

@@ -8,34 +8,29 @@ use quorate_storage::Key;
 
 use super::cluster::{CAUSAL, SansIoCluster, key, plain};
 use super::{put, status};
-use crate::types::envelope::exchange::{Exchange, Pull, Scope};
-use crate::types::envelope::{Envelope, Payload, compat};
 use crate::types::io::{Event, Input};
 use crate::types::level::Level;
-use crate::types::message::Body;
-use crate::types::wire;
+use crate::types::message::exchange::{Exchange, Pull, Scope};
+use crate::types::message::{Body, Message};
 
 /// Passes node 1 a message from node 2.
-fn send(cluster: &mut SansIoCluster, payload: Payload) {
-    let envelope = Envelope { store: status(cluster, 2).store, epoch: status(cluster, 1).epoch, payload };
-    cluster.input(NodeId::new(1), Input::Message { from: NodeId::new(2), message: compat::encode(envelope) });
+fn send(cluster: &mut SansIoCluster, body: Body) {
+    let message = Message { store: status(cluster, 2).store, epoch: status(cluster, 1).epoch, body };
+    cluster.input(NodeId::new(1), Input::Message { from: NodeId::new(2), message });
 }
 
-fn in_flight(cluster: &SansIoCluster) -> impl Iterator<Item = Payload> {
-    cluster
-        .mail
-        .iter()
-        .map(|(_, _, bytes)| compat::decode(wire::decode(bytes.clone()).unwrap()).unwrap().payload)
+fn in_flight(cluster: &SansIoCluster) -> impl Iterator<Item = Body> {
+    cluster.mail.iter().map(|(_, _, bytes)| Message::decode(bytes.clone()).unwrap().body)
 }
 
-fn pull() -> Payload {
+fn pull() -> Body {
     let scope = Scope::Range { is_change: false, holders: Vec::new() };
     Exchange::Pull(Pull { fill: 9, from: Key::new(CAUSAL, Bytes::new()), bytes_max: 4096, scope }).into()
 }
 
 fn is_sending_records(cluster: &SansIoCluster) -> bool {
-    in_flight(cluster).any(|payload| match payload {
-        Payload::Exchange(exchange) => matches!(*exchange, Exchange::Page(page) if !page.records.is_empty()),
+    in_flight(cluster).any(|body| match body {
+        Body::Exchange(exchange) => matches!(*exchange, Exchange::Page(page) if !page.records.is_empty()),
         _ => false,
     })
 }
@@ -81,10 +76,10 @@ fn a_plain_pull_of_the_previous_release_gets_a_hello_and_its_next_pull_a_page() 
         &4096_u32.to_le_bytes(),
         &0_u32.to_le_bytes(),
     ];
-    let message = wire::decode(fields.concat().into()).unwrap();
+    let message = Message::decode(fields.concat().into()).unwrap();
     assert!(matches!(message.body, Body::Pull { fill: 9, .. }));
     cluster.input(NodeId::new(1), Input::Message { from: NodeId::new(2), message });
-    assert!(matches!(&Vec::from_iter(in_flight(&cluster))[..], [Payload::Hello(hello)] if hello.asks));
+    assert!(matches!(&Vec::from_iter(in_flight(&cluster))[..], [Body::Hello(hello)] if hello.asks));
     assert!(!cluster.has_event(1, |event| matches!(event, Event::Refused { .. })));
 
     send(&mut cluster, pull());

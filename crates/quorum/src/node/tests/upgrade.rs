@@ -15,7 +15,7 @@ use crate::types::config::{Config, Start};
 use crate::types::io::{STATE_DOTS, STATE_ENCODING, STATE_FEATURES, STATE_MARKS, STATE_ROSTER, STATE_VIEW};
 use crate::types::level::Level;
 use crate::types::operation::Action;
-use crate::types::wire::put_view;
+use crate::types::view::put_view;
 
 const ONE: NodeId = NodeId::new(1);
 

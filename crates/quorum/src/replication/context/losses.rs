@@ -7,8 +7,8 @@ use bytes::BytesMut;
 use quorate_core::NodeId;
 
 use super::Ctx;
-use crate::types::envelope::losses::{Loss, Losses};
 use crate::types::io::STATE_LOSSES;
+use crate::types::message::losses::{Loss, Losses};
 
 impl Loss {
     /// Whether a node may rely on it: a joining node, or a member that is still on the same store.

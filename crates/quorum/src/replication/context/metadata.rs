@@ -6,10 +6,11 @@ use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
 use super::{ClockCheck, Ctx, Deferred};
+use crate::types::fields::{put_list, put_optional};
 use crate::types::io::{STATE_CLOCK, STATE_ORDINALS, STATE_PLAN, STATE_ROSTER, STATE_STANDING, STATE_VIEW};
 use crate::types::layout::Entry;
-use crate::types::view::View;
-use crate::types::wire::{put_list, put_optional, put_roster, put_view, read_view};
+use crate::types::roster::put_roster;
+use crate::types::view::{View, put_view, read_view};
 
 /// How far this node's storage can be trusted.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

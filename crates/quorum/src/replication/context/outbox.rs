@@ -8,9 +8,8 @@ use quorate_storage::internal::checksum::Location;
 use quorate_storage::io::{Urgency, WriteId};
 use quorate_storage::{Key, StateName, Write};
 
-use crate::types::envelope::{Envelope, Payload, compat};
 use crate::types::io::{Output, ScanId};
-use crate::types::message::{Answer, Body, CallId, Epoch};
+use crate::types::message::{Answer, Body, CallId, Epoch, Message};
 
 /// Queues outputs, groups writes into batches, and holds back actions until the batch they depend on is
 /// durable.
@@ -34,7 +33,7 @@ pub(crate) struct Outbox {
     /// to release.
     released: usize,
     /// Messages from this node to itself.
-    pub(crate) loopback: VecDeque<Envelope>,
+    pub(crate) loopback: VecDeque<Message>,
     last_number: u64,
     last_scan: u64,
 }
@@ -62,7 +61,7 @@ pub(crate) enum Deferred {
     /// Send the roster.
     Roster(NodeId),
     /// Send a message, unless the epoch has changed.
-    Send { to: NodeId, epoch: Epoch, payload: Box<Payload> },
+    Send { to: NodeId, epoch: Epoch, body: Box<Body> },
     /// Count one record of this state transfer as stored, unless the replica has refused it.
     Transferred { transfer: u64, refused: Option<(Key, Bytes)> },
     /// Report a comparison, with the key if the record differs.
@@ -112,8 +111,8 @@ impl Outbox {
     }
 
     /// Makes a message available to the driver, ahead of the unreleased ones.
-    pub(crate) fn release(&mut self, to: NodeId, envelope: Envelope, urgency: Urgency) {
-        self.outputs.insert(self.released, Output::Send { to, message: compat::encode(envelope), urgency });
+    pub(crate) fn release(&mut self, to: NodeId, message: Message, urgency: Urgency) {
+        self.outputs.insert(self.released, Output::Send { to, message, urgency });
         self.released += 1;
     }
 

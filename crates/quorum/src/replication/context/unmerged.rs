@@ -12,8 +12,8 @@ use quorate_core::NodeId;
 use quorate_storage::Key;
 
 use super::Ctx;
+use crate::types::fields::put_list;
 use crate::types::io::STATE_UNMERGED;
-use crate::types::wire::put_list;
 
 impl Ctx {
     /// Starts the wait for all other members, if there is a keyspace with a data type.

@@ -10,9 +10,9 @@ use quorate_core::{NodeId, Time};
 
 use crate::replication::context::Ctx;
 use crate::replication::peers::Peers;
-use crate::types::envelope::control::{Ballot, Control, Votes};
 use crate::types::io::STATE_VOTES;
 use crate::types::message::Epoch;
+use crate::types::message::control::{Ballot, Control, Votes};
 use crate::types::view::{PlannedView, View};
 
 /// This node's acceptor and proposer.

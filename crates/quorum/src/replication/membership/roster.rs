@@ -5,7 +5,8 @@ use quorate_core::{NodeId, StoreId};
 use crate::replication::context::Ctx;
 use crate::replication::context::metadata::{Leftovers, Standing};
 use crate::types::io::Event;
-use crate::types::message::{Body, Epoch, Roster};
+use crate::types::message::{Body, Epoch};
+use crate::types::roster::Roster;
 use crate::types::view::View;
 
 /// Whether a message is from its sender's registered store. A new store must register first, so that its

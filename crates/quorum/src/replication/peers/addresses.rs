@@ -5,8 +5,8 @@ use bytes::BytesMut;
 use quorate_core::NodeId;
 
 use crate::replication::context::Ctx;
-use crate::types::envelope::addresses::Addresses;
 use crate::types::io::STATE_ADDRESSES;
+use crate::types::message::addresses::Addresses;
 use crate::types::view::View;
 
 impl Addresses {

@@ -19,8 +19,7 @@ use quorate_core::{NodeId, Time};
 
 use super::{Peers, State};
 use crate::replication::context::{ANSWER_WAIT, ClockCheck, Ctx};
-use crate::types::crdt::DataType;
-use crate::types::keyspace::Manner;
+use crate::types::keyspace::{DataType, Manner};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Drift {

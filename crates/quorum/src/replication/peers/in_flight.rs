@@ -11,8 +11,8 @@ use bytes::Bytes;
 use quorate_core::{Fingerprint, Time};
 use quorate_storage::io::Urgency;
 
-use crate::types::envelope::compat::CALL;
 use crate::types::message::{Answer, Ask, Body};
+use crate::types::wire::carried;
 
 /// Identifies a large message and its repeats.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,10 +34,6 @@ impl Transfer {
         let large = |bytes: &Bytes| bytes.len() >= LARGE_BYTES;
         let mut hasher = Fingerprint::default();
         match body {
-            // The later payloads share one call ID, and begin with the fields that identify them.
-            Body::Request { call: CALL, ask: Ask::Write { record }, .. } if large(record) => {
-                record[..HEAD_BYTES].hash(&mut hasher);
-            }
             Body::Request {
                 call,
                 ask:
@@ -52,7 +48,8 @@ impl Transfer {
             {
                 call.hash(&mut hasher);
             }
-            _ => return None,
+            // A carried body has no call ID, and its record begins with the fields that identify it.
+            _ => carried::record(body).filter(large)?[..HEAD_BYTES].hash(&mut hasher),
         }
         Some(Self { id: hasher.finish(), urgency })
     }

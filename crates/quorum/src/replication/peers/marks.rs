@@ -14,10 +14,12 @@ use quorate_storage::io::Urgency;
 
 use super::{Peers, State, Transfer};
 use crate::replication::context::Ctx;
-use crate::types::envelope::{Hello, Mark, Payload, Ping};
+use crate::types::fields::{put_list, put_nodes, read_nodes};
 use crate::types::io::{Event, STATE_MARKS};
+use crate::types::message::Body;
+use crate::types::message::handshake::{Hello, Ping};
+use crate::types::message::mark::Mark;
 use crate::types::view::View;
-use crate::types::wire::{put_list, put_nodes, read_nodes};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Marks {
@@ -142,7 +144,7 @@ impl Peers {
     fn send_ping(&mut self, cx: &mut Ctx, to: NodeId, sequence: u64, urgency: Urgency) {
         let mark = self.marks.durable;
         self.links.entry(to).or_default().sent = mark.map_or(0, |mark| mark.counter);
-        cx.send_now(to, Payload::Ping(Ping { boot: cx.boot, sequence, urgency, mark }), urgency);
+        cx.send_now(to, Body::Ping(Ping { boot: cx.boot, sequence, urgency, mark }), urgency);
     }
 
     pub(crate) fn ping_received(&mut self, cx: &mut Ctx, from: NodeId, store: StoreId, ping: Ping) {
@@ -167,7 +169,7 @@ impl Peers {
                 self.marks.store_at.get_or_insert(cx.now + mark_delay(cx));
             }
         }
-        cx.send_now(from, Payload::Pong(Ping { mark, ..ping }), ping.urgency);
+        cx.send_now(from, Body::Pong(Ping { mark, ..ping }), ping.urgency);
     }
 
     pub(crate) fn pong_received(&mut self, cx: &Ctx, from: NodeId, ping: Ping) {

@@ -16,8 +16,8 @@ use quorate_storage::internal::wire::Reader;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::replication::context::Ctx;
-use crate::types::message::Roster;
-use crate::types::wire::put_list;
+use crate::types::fields::put_list;
+use crate::types::roster::Roster;
 
 /// The store hashes of the cluster that this one was restored from. Empty if it was not restored.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -12,10 +12,9 @@ use quorate_storage::io::Urgency;
 
 use super::{LISTS_MAX, Scans};
 use crate::replication::context::Ctx;
-use crate::types::envelope::{List, Listed, Payload};
 use crate::types::error::{Error, Refusal};
 use crate::types::level::Level;
-use crate::types::message::Epoch;
+use crate::types::message::{Body, Epoch, List, Listed};
 
 /// A page of keys, and the start of the next one.
 pub(crate) type Keys = (Vec<Bytes>, Option<Bytes>);
@@ -80,7 +79,7 @@ impl Scans {
                     if member.node == cx.config.node {
                         self.requested(cx, member.node, cx.epoch, listing.request.clone());
                     } else if listing.epoch != cx.epoch || !listing.answers.contains_key(&member.node) {
-                        cx.send_now(member.node, Payload::List(listing.request.clone()), Urgency::Normal);
+                        cx.send_now(member.node, Body::List(listing.request.clone()), Urgency::Normal);
                     }
                 }
             }

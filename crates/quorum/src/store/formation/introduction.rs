@@ -10,9 +10,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
-use crate::types::envelope::addresses::Addresses;
+use crate::types::fields::{put_bytes, read_bytes};
+use crate::types::message::addresses::Addresses;
 use crate::types::view::Zone;
-use crate::types::wire::{put_bytes, read_bytes};
 
 pub(super) const QUESTION: &[u8] = &[VERSION];
 

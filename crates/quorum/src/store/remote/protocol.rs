@@ -19,11 +19,11 @@ use quorate_transport::Access;
 
 pub(crate) use self::fault::Fault;
 use self::operation::{put_action, put_done, put_level, read_action, read_done, read_level};
+use crate::types::fields::{put_bytes, put_key, put_list, put_optional, read_bytes, read_key};
 use crate::types::keyspace::Kind;
 use crate::types::level::Level;
 use crate::types::operation::{Action, Change, Done, Success};
 use crate::types::session::Token;
-use crate::types::wire::{put_bytes, put_key, put_list, put_optional, read_bytes, read_key};
 
 /// `kind` is what the client takes the keyspace for.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -24,11 +24,11 @@ use crate::store::remote::CLIENT_PROTOCOL;
 use crate::store::server::Server;
 use crate::store::{Shared, Store};
 use crate::types::config::Start;
-use crate::types::envelope::addresses::Addresses;
 use crate::types::io::Input;
+use crate::types::message::Message;
+use crate::types::message::addresses::Addresses;
 use crate::types::procedure::Sizing;
 use crate::types::view::{Member, View};
-use crate::types::wire;
 
 /// What the search for the cluster leaves, beside the view in the configuration.
 struct Found {
@@ -181,7 +181,7 @@ impl Builder {
         inbox: &Inbox<StoreHost>,
         server: &Arc<Server>,
     ) -> Result<Protocols, StartError> {
-        let decode = |from, body| Ok(Input::Message { from, message: wire::decode(body)? });
+        let decode = |from, body| Ok(Input::Message { from, message: Message::decode(body)? });
         let (network, stop_checks) =
             driver::connect(Arc::clone(&self.transport), self.protocol, inbox, decode)?;
         let default = (self.protocol == QUORUM_PROTOCOL).then_some(CLIENT_PROTOCOL);

@@ -10,8 +10,7 @@ use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{AntiEntropy, AskFirst, Config, HandOff, HintLimits, Repair, Start};
-use crate::types::crdt::DataType;
-use crate::types::keyspace::{Keyspace, Kind, Manner};
+use crate::types::keyspace::{DataType, Keyspace, Kind, Manner};
 use crate::types::view::View;
 
 serde_config! {

@@ -8,8 +8,9 @@ use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
 use super::state::{Compacted, Entry, generation_of};
-use super::{DataType, State, Update};
-use crate::types::wire::{put_bytes, put_list, put_optional, read_bytes};
+use super::{State, Update};
+use crate::types::fields::{put_bytes, put_list, put_optional, read_bytes};
+use crate::types::keyspace::DataType;
 
 impl State {
     pub(crate) fn encode(&self, out: &mut BytesMut) {

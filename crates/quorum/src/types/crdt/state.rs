@@ -21,8 +21,9 @@ use quorate_clocks::{Dot, VersionVector};
 use quorate_core::{StoreId, Time};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{DataType, Update};
+use super::Update;
 use crate::types::error::Refusal;
+use crate::types::keyspace::DataType;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct State {

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use quorate_clocks::Dot;
 
 use super::state::Entry;
-use super::{DataType, Fields, Members};
+use super::{Fields, Members};
+use crate::types::keyspace::DataType;
 use crate::types::level::Level;
 use crate::types::operation::{Action, Context};
 

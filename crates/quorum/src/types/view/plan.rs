@@ -5,8 +5,8 @@ use quorate_core::NodeId;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
-use super::View;
-use crate::types::wire::{put_nodes, put_optional, put_view, read_nodes, read_view};
+use super::{View, put_view, read_view};
+use crate::types::fields::{put_nodes, put_optional, read_nodes};
 
 /// Accompanies a joint view that a [`Procedure`](crate::procedure::Procedure) began. Such a change completes
 /// by itself.

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use quorate_clocks::hybrid::HybridStamp;
+use quorate_storage::error::WireError;
+use quorate_storage::internal::wire::{Reader, ReaderExt};
 
-use super::{Reader, ReaderExt, WireError, Writer};
+use super::writer::Writer;
 use crate::types::error::Refusal;
 use crate::types::keyspace::Manner;
 use crate::types::message::Answer;

@@ -3,8 +3,10 @@
 use bytes::{BufMut, BytesMut};
 use quorate_clocks::VersionVector;
 use quorate_core::{NodeId, StoreId};
+use quorate_storage::error::WireError;
+use quorate_storage::internal::wire::{Reader, ReaderExt};
 
-use super::{Reader, ReaderExt, WireError, Writer};
+use super::writer::Writer;
 use crate::types::message::Ask;
 use crate::types::record::{put_ordinal, put_writes, read_writes};
 use crate::types::session::Dependencies;

@@ -1,13 +1,17 @@
-//! The encoding of each kind of message, and of views and rosters.
+//! The encoding of each kind of message.
 
 use bytes::{BufMut, BytesMut};
-use quorate_core::{BootId, NodeId, StoreId};
+use quorate_core::{BootId, NodeId};
+use quorate_storage::error::WireError;
+use quorate_storage::internal::wire::{Reader, ReaderExt};
 use quorate_storage::{Key, KeyspaceId};
 
-use super::{NONE, Reader, ReaderExt, WireError, Writer, answer, ask};
+use super::writer::Writer;
+use super::{answer, ask};
 use crate::types::keyspace::Manner;
-use crate::types::message::{Body, CallId, Roster, Say};
-use crate::types::view::{Member, View, Zone};
+use crate::types::message::{Body, CallId, Say};
+use crate::types::roster::{put_roster, read_roster};
+use crate::types::view::{put_view, read_view};
 
 /// The number 7 is retired.
 pub(super) fn kind(body: &Body) -> u8 {
@@ -20,6 +24,7 @@ pub(super) fn kind(body: &Body) -> u8 {
         Body::Pull { .. } => 6,
         Body::Compare { .. } => 8,
         Body::Standing { .. } => 9,
+        _ => unreachable!("a write carries each other body"),
     }
 }
 
@@ -62,6 +67,7 @@ pub(super) fn encode<'a>(body: &'a Body, writer: &mut Writer<'a>) {
             }
             writer.bytes(bytes);
         }
+        _ => unreachable!("a write carries each other body"),
     }
 }
 
@@ -117,74 +123,3 @@ fn put_call(head: &mut BytesMut, call: CallId) {
 fn read_call(reader: &mut Reader) -> Result<CallId, WireError> {
     Ok(CallId { boot: BootId::new(reader.u64()?), operation: reader.u64()?, attempt: reader.u32()? })
 }
-
-/// Writes the epoch, the replication factor, the members and the next members. The maximum count stands for
-/// no next members.
-pub(crate) fn put_view(view: &View, head: &mut BytesMut) {
-    head.put_u64_le(view.epoch);
-    head.put_u8(view.replicas);
-    put_members(&view.members, head);
-    match &view.next {
-        Some(next) => put_members(next, head),
-        None => head.put_u32_le(NONE),
-    }
-}
-
-fn put_members(members: &[Member], head: &mut BytesMut) {
-    head.put_u32_le(members.len() as u32);
-    for member in members {
-        head.put_u64_le(member.node.get());
-        head.put_u64_le(member.host);
-        head.put_u32_le(member.zone.get());
-    }
-}
-
-pub(crate) fn read_view(reader: &mut Reader) -> Result<View, WireError> {
-    let epoch = reader.u64()?;
-    let replicas = reader.u8()?;
-    let count = reader.count(MEMBER_BYTES)?;
-    let members = read_members(reader, count)?;
-    let next = match reader.optional_length()? {
-        Some(count) => {
-            let count = reader.room_for(count, MEMBER_BYTES)?;
-            Some(read_members(reader, count)?)
-        }
-        None => None,
-    };
-    let view = View { epoch, replicas, members, next };
-    view.validate().map_err(|_| WireError::Field("view"))?;
-    Ok(view)
-}
-
-fn read_members(reader: &mut Reader, count: usize) -> Result<Vec<Member>, WireError> {
-    (0..count)
-        .map(|_| {
-            let node = NodeId::new(reader.u64()?);
-            Ok(Member { node, host: reader.u64()?, zone: Zone::new(reader.u32()?) })
-        })
-        .collect()
-}
-
-/// Writes each node's ID, generation and store ID.
-pub(crate) fn put_roster(roster: &Roster, head: &mut BytesMut) {
-    head.put_u32_le(roster.stores.len() as u32);
-    for (node, (generation, store)) in &roster.stores {
-        head.put_u64_le(node.get());
-        head.put_u32_le(*generation);
-        head.put_u128_le(store.get());
-    }
-}
-
-pub(crate) fn read_roster(reader: &mut Reader) -> Result<Roster, WireError> {
-    let mut roster = Roster::default();
-    for _ in 0..reader.count(28)? {
-        let node = NodeId::new(reader.u64()?);
-        if roster.stores.last_key_value().is_some_and(|(last, _)| *last >= node) {
-            return Err(WireError::Field("roster"));
-        }
-        roster.stores.insert(node, (reader.u32()?, StoreId::new(reader.u128()?)));
-    }
-    Ok(roster)
-}
-
-const MEMBER_BYTES: usize = 20;

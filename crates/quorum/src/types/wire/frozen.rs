@@ -1,12 +1,10 @@
-//! The check that the crate's `frozen` modules share, and the variants of format 1 that `tests/wire.rs` has
-//! no sample of.
+//! The check that the crate's `frozen` modules share, and the variants that `tests.rs` has no sample of.
 
 use std::fmt::Debug;
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, StoreId};
 
-use super::{decode, encode_whole};
 use crate::types::error::Refusal;
 use crate::types::keyspace::Manner;
 use crate::types::message::{Answer, Body, CallId, Epoch, Message, Say};
@@ -42,8 +40,8 @@ fn refusals_are_frozen() {
                   0400000000000000 0500000000000000 06000000 07";
     assert_frozen(
         prefix,
-        encode_whole,
-        |bytes| decode(bytes).unwrap(),
+        Message::encode,
+        |bytes| Message::decode(bytes).unwrap(),
         &[
             (refused(Refusal::StaleView), "01 00"),
             (refused(Refusal::OwnerBehind), "02 00"),
@@ -76,8 +74,8 @@ fn the_steps_of_a_comparison_are_frozen() {
                   0400000000000000";
     assert_frozen(
         prefix,
-        encode_whole,
-        |bytes| decode(bytes).unwrap(),
+        Message::encode,
+        |bytes| Message::decode(bytes).unwrap(),
         &[
             (compare(Say::Question), "01 01000000 0500000000000000 01000000 62"),
             (compare(Say::Answer), "02 01000000 0500000000000000 01000000 62"),

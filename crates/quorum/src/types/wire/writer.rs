@@ -1,8 +1,7 @@
 //! Collects a message for sending, without copying its large payloads.
 
 use bytes::{BufMut, Bytes, BytesMut};
-
-use super::NONE;
+use quorate_storage::internal::wire::NONE;
 
 /// Gathers a message's fields in the head, and its payloads behind it.
 pub(super) struct Writer<'a> {

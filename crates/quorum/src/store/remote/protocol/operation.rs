@@ -6,9 +6,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
+use crate::types::fields::{put_bytes, put_list, put_optional, read_bytes};
 use crate::types::level::{Level, Sloppy};
 use crate::types::operation::{Action, Change, Context, Done};
-use crate::types::wire::{put_bytes, put_list, put_optional, read_bytes};
 
 pub(super) fn put_action(action: &Action, out: &mut BytesMut) {
     match action {

@@ -3,9 +3,8 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::*;
-use crate::types::crdt::DataType;
 use crate::types::error::{Error, Refusal};
-use crate::types::keyspace::Manner;
+use crate::types::keyspace::{DataType, Manner};
 use crate::types::level::Sloppy;
 use crate::types::operation::Context;
 use crate::types::wire::frozen::assert_frozen;

@@ -1,4 +1,4 @@
-//! The bytes of the payloads that travel inside a write. A later version may only append fields.
+//! The bytes of the bodies that travel inside a write. A later version may only append fields.
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, StoreId, Time};
@@ -6,46 +6,41 @@ use quorate_storage::internal::wire::Reader;
 use quorate_storage::io::Urgency;
 use quorate_storage::{Key, KeyspaceId};
 
-use super::{decode, encode, encode_payload, read_extension};
-use crate::types::crdt::DataType;
-use crate::types::envelope::addresses::Addresses;
-use crate::types::envelope::{Envelope, Hello, List, Listed, Mark, Payload, Ping};
-use crate::types::keyspace::{Kind, Manner};
+use super::{read_record, record};
+use crate::types::keyspace::{DataType, Kind, Manner};
 use crate::types::layout::Entry;
-use crate::types::message::{Ask, Body, Epoch};
-use crate::types::wire;
+use crate::types::message::addresses::Addresses;
+use crate::types::message::handshake::{Hello, Ping};
+use crate::types::message::mark::Mark;
+use crate::types::message::{Body, Epoch, List, Listed, Message};
 use crate::types::wire::frozen::assert_frozen;
 
-/// The record of the write that carries a payload.
-pub(crate) fn record_of(payload: &Payload) -> Bytes {
-    let Body::Request { ask: Ask::Write { record }, .. } = encode_payload(payload) else {
-        panic!("{payload:?} is not sent as a write")
-    };
-    record
+/// The record of the write that carries a body.
+pub(crate) fn record_of(body: &Body) -> Bytes {
+    record(body).expect("a write carries it")
 }
 
-pub(crate) fn payload_of(record: Bytes) -> Payload {
-    read_extension(&mut Reader::new(record)).unwrap()
+pub(crate) fn body_of(record: Bytes) -> Body {
+    read_record(&mut Reader::new(record)).unwrap()
 }
 
 #[test]
-fn the_messages_that_carry_a_payload_are_frozen() {
-    let envelope =
-        |payload| Envelope { store: StoreId::new(1), epoch: Epoch { view: 2, roster: 3 }, payload };
-    let listed = Payload::Listed(Listed { id: 4, keys: Vec::new(), next: None });
+fn the_messages_that_carry_a_body_are_frozen() {
+    let message = |body| Message { store: StoreId::new(1), epoch: Epoch { view: 2, roster: 3 }, body };
+    let listed = Body::Listed(Listed { id: 4, keys: Vec::new(), next: None });
     assert_frozen(
         "",
-        |envelope: &Envelope| wire::encode_whole(&encode(envelope.clone())),
-        |bytes| decode(wire::decode(bytes).unwrap()).unwrap(),
+        Message::encode,
+        |bytes| Message::decode(bytes).unwrap(),
         &[
             (
-                envelope(listed),
+                message(listed),
                 "01 01 01000000000000000000000000000000 0200000000000000 0300000000000000 \
                  0000000000000000 0000000000000000 ffffffff ffffffff 04 00000000 04 0e000000 \
                  05 0400000000000000 00000000 00",
             ),
             (
-                envelope(Payload::Outdated),
+                message(Body::Outdated),
                 "01 02 01000000000000000000000000000000 0200000000000000 0300000000000000 \
                  0000000000000000 0000000000000000 ffffffff 07 07 00",
             ),
@@ -78,11 +73,11 @@ fn the_hello_is_frozen() {
     };
     let set = Entry { keyspace: KeyspaceId::new(14), kind: Kind::Crdt(DataType::Set), placement: 15 };
     let with_data_type = Hello { is_configured: true, keyspaces: vec![set], ..short_hello() };
-    let hello = |hello| Payload::Hello(Box::new(hello));
+    let hello = |hello| Body::Hello(Box::new(hello));
     assert_frozen(
         "01",
         record_of,
-        payload_of,
+        body_of,
         &[
             (
                 hello(full),
@@ -114,7 +109,7 @@ fn each_support_that_the_previous_release_reports_is_accepted() {
     for values in ["00", "01", "02"] {
         for records in ["01", "02"] {
             let record = from_hex(&format!("01 {SHORT} {values} 00 00 00000000 04 {records} 00000000"));
-            assert_eq!(payload_of(record), Payload::Hello(Box::new(short_hello())));
+            assert_eq!(body_of(record), Body::Hello(Box::new(short_hello())));
         }
     }
 }
@@ -122,7 +117,7 @@ fn each_support_that_the_previous_release_reports_is_accepted() {
 #[test]
 fn each_shorter_hello_is_from_an_outdated_peer() {
     for end in ["", "00", "01 01 00 00000000", "02 00 01 00000000 04", "02 00 01 00000000 04 00"] {
-        assert_eq!(payload_of(from_hex(&format!("01 {SHORT} {end}"))), Payload::Outdated, "{end}");
+        assert_eq!(body_of(from_hex(&format!("01 {SHORT} {end}"))), Body::Outdated, "{end}");
     }
 }
 
@@ -140,22 +135,24 @@ fn pings_and_scans_are_frozen() {
     assert_frozen(
         "",
         record_of,
-        payload_of,
+        body_of,
         &[
-            (Payload::Ping(plain), "02 0100000000000000 0200000000000000 00 00"),
-            (Payload::Pong(marked), &format!("03 0100000000000000 0200000000000000 01 01 {MARK}")),
-            (Payload::List(list), "04 0100000000000000 02000000 01000000 6b 03000000"),
-            (Payload::Listed(listed), "05 0100000000000000 01000000 01000000 6b 01 01000000 6e"),
+            (Body::Ping(plain), "02 0100000000000000 0200000000000000 00 00"),
+            (Body::Pong(marked), &format!("03 0100000000000000 0200000000000000 01 01 {MARK}")),
+            (Body::List(list), "04 0100000000000000 02000000 01000000 6b 03000000"),
+            (Body::Listed(listed), "05 0100000000000000 01000000 01000000 6b 01 01000000 6e"),
         ],
     );
 }
 
 // A new variant does not compile until it is listed here. Give it a case above.
-const _: fn(Payload) = |payload| match payload {
-    Payload::Outdated | Payload::Ping(_) | Payload::Pong(_) | Payload::List(_) | Payload::Listed(_) => {}
-    Payload::Hello(_) => {}
+const _: fn(Body) = |body| match body {
+    Body::Outdated | Body::Ping(_) | Body::Pong(_) | Body::List(_) | Body::Listed(_) => {}
+    Body::Hello(_) => {}
     // These are frozen beside their own codecs.
-    Payload::Base(_) | Payload::Control(_) | Payload::Exchange(_) => {}
+    Body::Control(_) | Body::Exchange(_) => {}
+    Body::Request { .. } | Body::Reply { .. } | Body::View(_) | Body::Roster(_) | Body::Register { .. } => {}
+    Body::Pull { .. } | Body::Standing { .. } | Body::Compare { .. } => {}
 };
 
 fn short_hello() -> Hello {

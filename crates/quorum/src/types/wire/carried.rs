@@ -1,8 +1,7 @@
-//! Converts between an [`Envelope`] and the [`Message`] of the wire format.
+//! The bodies that have no kind of their own in the wire format.
 //!
-//! That format has no kinds for the other payloads. They travel as a plain write to a consensus key, with a
-//! call ID that no coordinator uses. The record is a kind byte and little-endian fields, to which a later
-//! version may append.
+//! They travel as a plain write to a consensus key, with a call ID that no coordinator uses. The record is a kind
+//! byte and little-endian fields, to which a later version may append.
 
 #[cfg(test)]
 pub(crate) mod frozen;
@@ -14,97 +13,104 @@ use quorate_storage::internal::wire::Reader;
 use quorate_storage::io::Urgency;
 use quorate_storage::{Key, KeyspaceId};
 
-use super::addresses::Addresses;
-use super::control::Control;
-use super::exchange::Exchange;
-use super::{Envelope, Hello, List, Listed, Mark, Payload, Ping};
 use crate::types::error::Refusal;
+use crate::types::fields::{put_bytes, put_key, put_list, put_optional, read_bytes, read_key};
 use crate::types::keyspace::{Kind, Manner};
 use crate::types::layout::Entry;
-use crate::types::message::{Answer, Ask, Body, CallId, Message};
-use crate::types::wire::{put_bytes, put_key, put_list, put_optional, read_bytes, read_key};
+use crate::types::message::addresses::Addresses;
+use crate::types::message::control::Control;
+use crate::types::message::exchange::Exchange;
+use crate::types::message::handshake::{Hello, Ping};
+use crate::types::message::mark::Mark;
+use crate::types::message::{Answer, Ask, Body, CallId, List, Listed};
 
+/// Returns the body that carries this one, unless it has a kind of its own.
 #[inline]
-pub(crate) fn encode(Envelope { store, epoch, payload }: Envelope) -> Message {
-    let body = match payload {
-        Payload::Base(body) => body,
-        payload => encode_payload(&payload),
-    };
-    Message { store, epoch, body }
+pub(super) fn wrap(body: &Body) -> Option<Body> {
+    if let Body::Outdated = body {
+        return Some(Body::Reply { call: CALL, answer: Answer::Refused(Refusal::Keyspace) });
+    }
+    let ask = Ask::Write { record: record(body)? };
+    let key = Key::new(KeyspaceId::new(u32::MAX), Bytes::new());
+    Some(Body::Request { call: CALL, key, manner: Manner::Consensus, ask })
 }
 
+/// Returns the body that this one carries, or else this one.
 #[inline]
-pub(crate) fn decode(Message { store, epoch, body }: Message) -> Result<Envelope, WireError> {
-    let payload = match body {
-        Body::Request { call: CALL, ask: Ask::Write { record }, .. } => {
-            read_extension(&mut Reader::new(record))?
-        }
-        Body::Reply { call: CALL, .. } => Payload::Outdated,
-        body => Payload::Base(body),
-    };
-    Ok(Envelope { store, epoch, payload })
+pub(super) fn unwrap(body: Body) -> Result<Body, WireError> {
+    match body {
+        Body::Request { call: CALL, ask: Ask::Write { record }, .. } => read_record(&mut Reader::new(record)),
+        // A peer without a handshake takes a hello for a write, and refuses it.
+        Body::Reply { call: CALL, .. } => Ok(Body::Outdated),
+        body => Ok(body),
+    }
 }
 
-fn encode_payload(payload: &Payload) -> Body {
-    let mut out = BytesMut::with_capacity(64);
-    match payload {
-        Payload::Base(body) => return body.clone(),
-        Payload::Outdated => {
-            return Body::Reply { call: CALL, answer: Answer::Refused(Refusal::Keyspace) };
-        }
-        Payload::Hello(hello) => {
+/// The record of the write that carries a body, if a write does.
+pub(crate) fn record(body: &Body) -> Option<Bytes> {
+    let mut out = BytesMut::new();
+    match body {
+        Body::Request { .. }
+        | Body::Reply { .. }
+        | Body::View(_)
+        | Body::Roster(_)
+        | Body::Register { .. }
+        | Body::Pull { .. }
+        | Body::Standing { .. }
+        | Body::Compare { .. }
+        | Body::Outdated => return None,
+        Body::Hello(hello) => {
             out.put_u8(HELLO);
             put_hello(hello, &mut out);
         }
-        Payload::Ping(ping) | Payload::Pong(ping) => {
-            out.put_u8(if matches!(payload, Payload::Ping(_)) { PING } else { PONG });
+        Body::Ping(ping) | Body::Pong(ping) => {
+            out.put_u8(if matches!(body, Body::Ping(_)) { PING } else { PONG });
             out.put_u64_le(ping.boot.get());
             out.put_u64_le(ping.sequence);
             out.put_u8((ping.urgency == Urgency::Bulk).into());
             put_optional(&mut out, ping.mark, Mark::encode);
         }
-        Payload::List(list) => {
+        Body::List(list) => {
             out.put_u8(LIST);
             out.put_u64_le(list.id);
             put_key(&list.from, &mut out);
             out.put_u32_le(list.limit);
         }
-        Payload::Listed(listed) => {
+        Body::Listed(listed) => {
             out.put_u8(LISTED);
             out.put_u64_le(listed.id);
             put_list(&mut out, &listed.keys, put_bytes);
             put_optional(&mut out, listed.next.as_ref(), put_bytes);
         }
-        Payload::Control(control) => {
+        Body::Control(control) => {
             out.put_u8(CONTROL);
             control.encode(&mut out);
         }
-        Payload::Exchange(exchange) => {
+        Body::Exchange(exchange) => {
             out.put_u8(EXCHANGE);
             exchange.encode(&mut out);
         }
     }
-    let key = Key::new(KeyspaceId::new(u32::MAX), Bytes::new());
-    Body::Request { call: CALL, key, manner: Manner::Consensus, ask: Ask::Write { record: out.freeze() } }
+    Some(out.freeze())
 }
 
-fn read_extension(reader: &mut Reader) -> Result<Payload, WireError> {
+fn read_record(reader: &mut Reader) -> Result<Body, WireError> {
     Ok(match reader.u8()? {
-        HELLO => read_hello(reader)?.map_or(Payload::Outdated, |hello| Payload::Hello(Box::new(hello))),
+        HELLO => read_hello(reader)?.map_or(Body::Outdated, |hello| Body::Hello(Box::new(hello))),
         kind @ (PING | PONG) => {
             let boot = BootId::new(reader.u64()?);
             let sequence = reader.u64()?;
             let urgency = if reader.flag("lane")? { Urgency::Bulk } else { Urgency::Normal };
             let ping = Ping { boot, sequence, urgency, mark: reader.optional(Mark::decode)? };
-            if kind == PING { Payload::Ping(ping) } else { Payload::Pong(ping) }
+            if kind == PING { Body::Ping(ping) } else { Body::Pong(ping) }
         }
-        LIST => Payload::List(List { id: reader.u64()?, from: read_key(reader)?, limit: reader.u32()? }),
-        LISTED => Payload::Listed(Listed {
+        LIST => Body::List(List { id: reader.u64()?, from: read_key(reader)?, limit: reader.u32()? }),
+        LISTED => Body::Listed(Listed {
             id: reader.u64()?,
             keys: reader.list(read_bytes)?,
             next: reader.optional(read_bytes)?,
         }),
-        CONTROL => Payload::Control(Box::new(Control::decode(reader)?)),
+        CONTROL => Body::Control(Box::new(Control::decode(reader)?)),
         EXCHANGE => Exchange::decode(reader)?.into(),
         _ => return Err(WireError::Field("kind")),
     })
@@ -185,7 +191,7 @@ const HELLO_VERSION: u8 = 4;
 /// two bytes, a peer on the previous release writes bincode, and refuses sets, maps, counters and times to live.
 const ALL_SUPPORT: u8 = 2;
 
-pub(crate) const CALL: CallId = CallId { boot: BootId::new(0), operation: 0, attempt: u32::MAX };
+const CALL: CallId = CallId { boot: BootId::new(0), operation: 0, attempt: u32::MAX };
 const HELLO: u8 = 1;
 const PING: u8 = 2;
 const PONG: u8 = 3;
@@ -199,7 +205,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::types::message::Epoch;
+    use crate::types::message::{Epoch, Message};
 
     proptest! {
         /// Bytes of 0 and 1 make valid flags and short lists, so that many inputs decode.
@@ -208,9 +214,9 @@ mod tests {
             kind in 0..9_u8,
             bytes in prop::collection::vec(prop_oneof![20 => Just(0), 2 => Just(1), 1 => any::<u8>()], 0..200),
         ) {
-            if let Ok(payload) = read_extension(&mut Reader::new([vec![kind], bytes].concat().into())) {
-                let envelope = Envelope { store: StoreId::new(1), epoch: Epoch::default(), payload };
-                prop_assert_eq!(decode(encode(envelope.clone())), Ok(envelope));
+            if let Ok(body) = read_record(&mut Reader::new([vec![kind], bytes].concat().into())) {
+                let message = Message { store: StoreId::new(1), epoch: Epoch::default(), body };
+                prop_assert_eq!(Message::decode(message.encode()), Ok(message));
             }
         }
     }

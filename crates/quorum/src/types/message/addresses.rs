@@ -7,7 +7,7 @@ use quorate_core::NodeId;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
-use crate::types::wire::put_list;
+use crate::types::fields::put_list;
 
 /// Each node's address, after a count of how often it was seen to change.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -11,12 +11,12 @@ use quorate_storage::internal::wire::Reader;
 
 use super::addresses::Addresses;
 use super::losses::Losses;
+use crate::types::fields::{put_key, put_list, put_nodes, put_optional, read_key, read_nodes};
 use crate::types::view::PlannedView;
-use crate::types::wire::{put_key, put_list, put_nodes, put_optional, read_key, read_nodes};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Control {
-    /// Replaces [`Body::View`](crate::protocol::Body::View) for a view that has a plan.
+    /// Replaces [`Body::View`](crate::types::message::Body::View) for a view that has a plan.
     View(PlannedView),
     /// Asks for a promise or, with a value, for an acceptance.
     Propose {

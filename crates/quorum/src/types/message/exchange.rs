@@ -9,7 +9,7 @@ use quorate_storage::Key;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
-use crate::types::wire::{
+use crate::types::fields::{
     put_bytes, put_key, put_list, put_nodes, put_optional, read_bytes, read_key, read_nodes,
 };
 

@@ -5,8 +5,8 @@ use quorate_core::NodeId;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
-use crate::types::message::Roster;
-use crate::types::wire::{put_list, put_nodes, put_roster, read_nodes, read_roster};
+use crate::types::fields::{put_list, put_nodes, read_nodes};
+use crate::types::roster::{Roster, put_roster, read_roster};
 
 /// The latest loss that was accepted on each node.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

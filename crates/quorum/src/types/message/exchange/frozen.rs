@@ -5,15 +5,15 @@ use quorate_core::NodeId;
 use quorate_storage::{Key, KeyspaceId};
 
 use super::{Exchange, Page, Pull, Scope};
-use crate::types::envelope::Payload;
-use crate::types::envelope::compat::frozen::{payload_of, record_of};
+use crate::types::message::Body;
+use crate::types::wire::carried::frozen::{body_of, record_of};
 use crate::types::wire::frozen::assert_frozen;
 
 #[test]
 fn exchanges_are_frozen() {
     let key = || Key::new(KeyspaceId::new(3), Bytes::from("k"));
     let key_bytes = "03000000 01000000 6b";
-    let pull = |scope| Payload::from(Exchange::Pull(Pull { fill: 2, from: key(), bytes_max: 4, scope }));
+    let pull = |scope| Body::from(Exchange::Pull(Pull { fill: 2, from: key(), bytes_max: 4, scope }));
     let pull_bytes = format!("00 0200000000000000 {key_bytes} 04000000");
     let last_page = Page {
         fill: 2,
@@ -33,7 +33,7 @@ fn exchanges_are_frozen() {
     assert_frozen(
         "07",
         record_of,
-        payload_of,
+        body_of,
         &[
             (
                 pull(Scope::Range { is_change: false, holders: Vec::new() }),

@@ -5,12 +5,12 @@ use quorate_core::{NodeId, StoreId};
 use quorate_storage::{Key, KeyspaceId};
 
 use super::{Ballot, Control, Report, Votes};
-use crate::types::envelope::Payload;
-use crate::types::envelope::addresses::Addresses;
-use crate::types::envelope::compat::frozen::{payload_of, record_of};
-use crate::types::envelope::losses::Losses;
-use crate::types::message::Roster;
+use crate::types::message::Body;
+use crate::types::message::addresses::Addresses;
+use crate::types::message::losses::Losses;
+use crate::types::roster::Roster;
 use crate::types::view::{Member, Plan, PlannedView, View, Zone};
+use crate::types::wire::carried::frozen::{body_of, record_of};
 use crate::types::wire::frozen::assert_frozen;
 
 #[test]
@@ -116,7 +116,7 @@ fn encode(control: &Control) -> Bytes {
 }
 
 fn decode(record: Bytes) -> Control {
-    let Payload::Control(control) = payload_of(record) else { panic!("not a control message") };
+    let Body::Control(control) = body_of(record) else { panic!("not a control message") };
     *control
 }
 

@@ -1,48 +1,11 @@
-//! The typed messages that the protocol logic sends and receives.
-//!
-//! [`compat`] converts them to and from the public [`Message`](crate::protocol::Message).
+//! The hello with which two nodes check each other, and the pings that follow it.
 
-pub(crate) mod addresses;
-pub(crate) mod compat;
-pub(crate) mod control;
-pub(crate) mod exchange;
-pub(crate) mod losses;
-mod mark;
-
-use bytes::Bytes;
 use quorate_core::{BootId, StoreId, Time};
-use quorate_storage::Key;
 use quorate_storage::io::Urgency;
 
-use self::addresses::Addresses;
-use self::control::Control;
-use self::exchange::Exchange;
-pub(crate) use self::mark::Mark;
+use super::addresses::Addresses;
+use super::mark::Mark;
 use crate::types::layout::Entry;
-use crate::types::message::{Body, Epoch};
-
-/// A payload with its sender's identity. The fields are those of [`Message`](crate::protocol::Message).
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Envelope {
-    pub(crate) store: StoreId,
-    pub(crate) epoch: Epoch,
-    pub(crate) payload: Payload,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Payload {
-    Base(Body),
-    /// A hello, or the answer to one, from a peer whose release is too old to work with.
-    Outdated,
-    Hello(Box<Hello>),
-    Ping(Ping),
-    /// Echoes a ping. The mark is omitted if it was not recorded.
-    Pong(Ping),
-    List(List),
-    Listed(Listed),
-    Control(Box<Control>),
-    Exchange(Box<Exchange>),
-}
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Hello {
@@ -77,49 +40,6 @@ pub(crate) struct Hello {
     pub(crate) addresses: Addresses,
 }
 
-/// Announces a mark. Its echo also shows that earlier messages on its lane are no longer in flight.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Ping {
-    pub(crate) boot: BootId,
-    pub(crate) sequence: u64,
-    pub(crate) urgency: Urgency,
-    pub(crate) mark: Option<Mark>,
-}
-
-/// Requests up to `limit` keys, from `from` on.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct List {
-    pub(crate) id: u64,
-    pub(crate) from: Key,
-    pub(crate) limit: u32,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Listed {
-    pub(crate) id: u64,
-    pub(crate) keys: Vec<Bytes>,
-    /// The first key that was not examined, unless the keyspace has ended.
-    pub(crate) next: Option<Bytes>,
-}
-
-impl From<Body> for Payload {
-    fn from(body: Body) -> Self {
-        Self::Base(body)
-    }
-}
-
-impl From<Control> for Payload {
-    fn from(control: Control) -> Self {
-        Self::Control(Box::new(control))
-    }
-}
-
-impl From<Exchange> for Payload {
-    fn from(exchange: Exchange) -> Self {
-        Self::Exchange(Box::new(exchange))
-    }
-}
-
 impl Hello {
     /// The first difference that makes working together unsafe.
     pub(crate) fn conflict(&self, other: &Self, is_same_epoch: bool) -> Option<&'static str> {
@@ -149,4 +69,13 @@ impl Hello {
             (self.grace != other.grace).then_some("tombstones_after")
         }
     }
+}
+
+/// Announces a mark. Its echo also shows that earlier messages on its lane are no longer in flight.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Ping {
+    pub(crate) boot: BootId,
+    pub(crate) sequence: u64,
+    pub(crate) urgency: Urgency,
+    pub(crate) mark: Option<Mark>,
 }

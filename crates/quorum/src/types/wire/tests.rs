@@ -7,14 +7,16 @@ use proptest::prelude::*;
 use quorate_clocks::VersionVector;
 use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::{BootId, NodeId, StoreId};
-use quorate_quorum::error::Refusal;
-use quorate_quorum::keyspace::Manner;
-use quorate_quorum::protocol::{Answer, Ask, Body, CallId, Epoch, Message, Ordinal, Roster, Say};
-use quorate_quorum::session::Dependencies;
-use quorate_quorum::view::{Member, Zone};
-use quorate_quorum::{View, wire};
 use quorate_storage::{Key, KeyspaceId};
 use xxhash_rust::xxh3::xxh3_64;
+
+use crate::types::error::Refusal;
+use crate::types::keyspace::Manner;
+use crate::types::message::{Answer, Ask, Body, CallId, Epoch, Message, Say};
+use crate::types::roster::Roster;
+use crate::types::session::Dependencies;
+use crate::types::version::Ordinal;
+use crate::types::view::{Member, View, Zone};
 
 fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
@@ -128,7 +130,7 @@ fn the_layout_is_frozen() {
     let measured: Vec<(&str, usize, u64)> = samples()
         .into_iter()
         .map(|(name, message)| {
-            let whole = wire::encode_whole(&message);
+            let whole = message.encode();
             (name, whole.len(), xxh3_64(&whole))
         })
         .collect();
@@ -144,16 +146,16 @@ fn a_replica_that_catches_up_answers_with_a_later_value_of_one_nanosecond() {
     let Body::Reply { call, .. } = message.body else { panic!("a reply") };
     for (later, stamp) in [(None, 0u64), (Some(HybridStamp::from_u64(11)), 11)] {
         message.body = Body::Reply { call, answer: Answer::CatchingUp { later } };
-        let whole = wire::encode_whole(&message);
+        let whole = message.encode();
         assert_eq!(whole[54..], [&[8][..], &stamp.to_le_bytes(), &1u64.to_le_bytes()].concat());
-        assert_eq!(wire::decode(whole).unwrap(), message);
+        assert_eq!(Message::decode(whole).unwrap(), message);
     }
 }
 
 #[test]
 fn the_header_bytes_are_as_documented() {
     let (_, message) = samples().remove(0);
-    let whole = wire::encode_whole(&message);
+    let whole = message.encode();
     let expected: &[&[u8]] = &[
         &[1, 1],              // version, kind: request
         &6u128.to_le_bytes(), // the sender's store
@@ -178,24 +180,24 @@ fn only_long_byte_strings_are_sent_outside_the_header() {
         let (key, record) = (Key::new(KeyspaceId::new(5), bytes("key")), Bytes::from(vec![7; length]));
         let call = CallId { boot: BootId::new(7), operation: 8, attempt: 9 };
         message.body = Body::Request { call, key, manner: Manner::LastWriter, ask: Ask::Write { record } };
-        let (head, payloads) = wire::encode(&message);
+        let (head, payloads) = message.encode_parts();
         assert_eq!(payloads.len(), pieces);
         let joined: Vec<u8> = std::iter::once(&head).chain(&payloads).flatten().copied().collect();
-        assert_eq!(joined, wire::encode_whole(&message));
+        assert_eq!(joined, message.encode());
     }
 }
 
 #[test]
 fn each_message_round_trips_and_no_prefix_decodes() {
     for (name, message) in samples() {
-        let whole = wire::encode_whole(&message);
-        assert_eq!(wire::decode(whole.clone()), Ok(message), "{name}");
+        let whole = message.encode();
+        assert_eq!(Message::decode(whole.clone()), Ok(message), "{name}");
         for end in 0..whole.len() {
-            assert!(wire::decode(whole.slice(..end)).is_err(), "{name} up to {end}");
+            assert!(Message::decode(whole.slice(..end)).is_err(), "{name} up to {end}");
         }
         let mut longer = whole.to_vec();
         longer.push(0);
-        assert!(wire::decode(longer.into()).is_err(), "{name} and more");
+        assert!(Message::decode(longer.into()).is_err(), "{name} and more");
     }
 }
 
@@ -207,8 +209,8 @@ proptest! {
         let mut whole = vec![1, kind];
         whole.extend(tail);
         let whole = Bytes::from(whole);
-        if let Ok(message) = wire::decode(whole.clone()) {
-            prop_assert_eq!(wire::encode_whole(&message), whole, "one layout for one message");
+        if let Ok(message) = Message::decode(whole.clone()) {
+            prop_assert_eq!(message.encode(), whole, "one layout for one message");
         }
     }
 
@@ -218,12 +220,12 @@ proptest! {
     ) {
         let samples = samples();
         let (_, message) = which.get(&samples);
-        let mut whole = wire::encode_whole(message).to_vec();
+        let mut whole = message.encode().to_vec();
         let at = at.index(whole.len());
         whole[at] = byte;
         let whole = Bytes::from(whole);
-        if let Ok(message) = wire::decode(whole.clone()) {
-            prop_assert_eq!(wire::encode_whole(&message), whole);
+        if let Ok(message) = Message::decode(whole.clone()) {
+            prop_assert_eq!(message.encode(), whole);
         }
     }
 }
