@@ -190,6 +190,8 @@ impl Node {
 
     /// Lowers the internal caps on queued work, so that a simulation can exceed them. A lower cap only slows
     /// the work down.
+    #[cfg(feature = "testing")]
+    #[doc(hidden)]
     pub fn lower_caps(&mut self, max: usize) {
         self.cx.cap_max = max.max(1);
     }

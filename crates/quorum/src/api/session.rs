@@ -2,4 +2,4 @@
 
 #[cfg(feature = "driver")]
 pub use crate::store::Session;
-pub use crate::types::session::{Dependencies, Token};
+pub use crate::types::session::Token;

@@ -16,7 +16,6 @@ use quorate_storage::internal::shared::write_bytes;
 use quorate_storage::io::WriteId;
 use quorate_storage::{Key, Storage, StorageError, Write};
 
-use super::host::StoreHost;
 use crate::hints::{Due, HintQueue};
 use crate::types::io::{HintId, Input, Output};
 
@@ -159,11 +158,9 @@ impl Disk {
             rejected: counts.rejected + rejected as u64,
         };
     }
-}
 
-impl quorate_driver::Storage<StoreHost> for Disk {
     /// Runs the jobs in order. If any was a write, syncs once and reports the newest, now or in the next run.
-    fn run(
+    pub(super) fn run_jobs(
         &mut self,
         jobs: impl Iterator<Item = Job>,
         mut done: impl FnMut(Input),
@@ -203,7 +200,7 @@ impl quorate_driver::Storage<StoreHost> for Disk {
         Ok(())
     }
 
-    fn blocks(&self) -> bool {
+    pub(super) fn may_block(&self) -> bool {
         self.storage.blocks() && !quorate_driver::simulation::is_active()
     }
 }

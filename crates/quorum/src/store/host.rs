@@ -24,7 +24,7 @@ use tokio::sync::{oneshot, watch};
 use super::Detector;
 use super::address_book::AddressBook;
 use super::commands::{Command, Commands};
-use super::disk::{self, Job, SharedHintCounts};
+use super::disk::{self, Disk, Job, SharedHintCounts};
 use super::outage::{NO_QUORUM, Outage};
 use crate::node::fitness::{JOINING, NEEDS_OPERATOR};
 use crate::node::{Node, Status};
@@ -439,6 +439,20 @@ impl Host for StoreHost {
     fn close(mut self, stop: &Stop) -> impl Future<Output = ()> + Send {
         StopReason::of(stop.clone()).log(self.events.node);
         self.stop_checks.close()
+    }
+}
+
+impl quorate_driver::Storage<StoreHost> for Disk {
+    fn run(
+        &mut self,
+        jobs: impl Iterator<Item = Job>,
+        done: impl FnMut(Input),
+    ) -> Result<(), Arc<StorageError>> {
+        self.run_jobs(jobs, done)
+    }
+
+    fn blocks(&self) -> bool {
+        self.may_block()
     }
 }
 

@@ -161,7 +161,7 @@ impl Error {
     }
 }
 
-quorate_core::impl_has_outcome!(Error, crate::types::operation::Conflict);
+quorate_core::impl_has_outcome!(Error);
 
 /// The `field` of a mismatch with a peer whose release is too old.
 pub(crate) const OUTDATED: &str = "release";

@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_clocks::VersionVector;
 use quorate_core::Time;
 use quorate_storage::Key;
 
 use crate::types::error::Error;
 use crate::types::level::{Level, Sloppy};
 use crate::types::session::Token;
-use crate::types::version::Stamp;
+use crate::types::version::Seen;
 
 /// Identifies an operation. The driver must not reuse it within a process incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -106,16 +105,6 @@ pub struct Context {
     pub(crate) writes: Vec<u64>,
     /// The time to live of the write. The box keeps the size of a context unchanged.
     pub(crate) ttl: Option<Box<Duration>>,
-}
-
-/// The version of a key that a reader has seen: a version vector for a causal key, or a last-writer-wins
-/// timestamp.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(crate) enum Seen {
-    #[default]
-    Nothing,
-    Dots(Box<VersionVector>),
-    Stamp(Stamp),
 }
 
 /// The reply to a successful operation.
@@ -224,3 +213,5 @@ impl Conflict {
         quorate_core::Outcome::Done
     }
 }
+
+quorate_core::impl_has_outcome!(Conflict);

@@ -21,9 +21,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 use crate::types::crdt::State;
 use crate::types::error::Refusal;
 use crate::types::keyspace::Manner;
-use crate::types::operation::Seen;
 use crate::types::session::Dependencies;
-use crate::types::version::{Ordinal, Stamp};
+use crate::types::version::{Ordinal, Seen, Stamp};
 
 /// The record of a key, by its keyspace's consistency mode.
 #[derive(Clone, PartialEq, Eq, Debug)]

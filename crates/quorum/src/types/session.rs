@@ -17,8 +17,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::forgotten::Forgotten;
 use self::version::VersionOf;
-use crate::types::operation::Seen;
-use crate::types::version::Stamp;
+use crate::types::version::{Seen, Stamp};
 
 /// A session token: the versions that a client has read and written.
 ///
@@ -156,7 +155,7 @@ impl Token {
 
 /// Causal dependencies: the versions of other keys that a value's readers must also see.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub struct Dependencies {
+pub(crate) struct Dependencies {
     /// Sorted by key, without duplicates.
     entries: Vec<Entry>,
     /// The keys that were evicted from `entries`.

@@ -5,9 +5,9 @@
 
 use quorate_core::{NodeId, StoreId};
 
-use crate::types::level::Level;
+use crate::types::level::{Level, Shape};
 use crate::types::message::Epoch;
-use crate::types::view::{Member, Owners, View, Zone, shape_of};
+use crate::types::view::{Member, Owners, View, Zone};
 
 /// Counts the acknowledgements of one round of one operation.
 ///
@@ -57,7 +57,7 @@ impl Tally {
                 parts.push(Part::new(needed, set.to_vec(), is_next));
                 continue;
             }
-            let demands = level.demands(&shape_of(set), local);
+            let demands = level.demands(&Shape::new(set.iter().map(|member| (member.zone, 1))), local);
             if demands.is_empty() {
                 // Without replicas there are no zones, so the level cannot be met.
                 parts.push(Part::new(1, Vec::new(), is_next));

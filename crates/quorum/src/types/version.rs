@@ -1,9 +1,20 @@
 //! Timestamps, tags and ballots, which order the writes to a key.
 
+use quorate_clocks::VersionVector;
 use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::{StoreId, Time};
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
+
+/// The version of a key that a reader has seen: a version vector for a causal key, or a last-writer-wins
+/// timestamp.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(crate) enum Seen {
+    #[default]
+    Nothing,
+    Dots(Box<VersionVector>),
+    Stamp(Stamp),
+}
 
 /// The timestamp of a last-writer-wins value. The later one wins, and the store ID breaks ties.
 #[doc(alias = "timestamp")]

@@ -15,8 +15,6 @@ use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::{NONE, Reader, ReaderExt};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::types::level::Shape;
-
 /// A failure domain, such as a data centre or rack.
 #[doc(alias("rack", "datacenter", "failure domain"))]
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -221,43 +219,37 @@ impl View {
     }
 }
 
-/// The replicas of a key, in preference order.
-#[doc(alias("preference list", "replica set"))]
+/// A key's preference list: its replicas, in order.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Owners {
+pub(crate) struct Owners {
     /// The current replicas.
-    pub current: Vec<Member>,
+    pub(crate) current: Vec<Member>,
     /// The new replicas, during a membership change.
-    pub next: Option<Vec<Member>>,
+    pub(crate) next: Option<Vec<Member>>,
 }
 
 impl Owners {
     /// The replica sets that must each meet the consistency level: one, or two during a change.
-    pub fn sets(&self) -> impl Iterator<Item = &[Member]> {
+    pub(crate) fn sets(&self) -> impl Iterator<Item = &[Member]> {
         [Some(&self.current), self.next.as_ref()].into_iter().flatten().map(Vec::as_slice)
     }
 
     /// The current replicas followed by the new ones, without duplicates.
-    pub fn all(&self) -> Vec<Member> {
+    pub(crate) fn all(&self) -> Vec<Member> {
         let mut all = self.current.clone();
         all.extend(self.next.iter().flatten().filter(|member| !self.has_current(member.node)));
         all
     }
 
     /// Whether the node is a current or new replica.
-    pub fn has(&self, node: NodeId) -> bool {
+    pub(crate) fn has(&self, node: NodeId) -> bool {
         self.sets().any(|set| set.iter().any(|member| member.node == node))
     }
 
     /// Whether the node is a current replica.
-    pub fn has_current(&self, node: NodeId) -> bool {
+    pub(crate) fn has_current(&self, node: NodeId) -> bool {
         self.current.iter().any(|member| member.node == node)
     }
-}
-
-/// The zones of a set of replicas.
-pub(crate) fn shape_of(members: &[Member]) -> Shape {
-    Shape::new(members.iter().map(|member| (member.zone, 1)))
 }
 
 /// Writes the epoch, the replication factor, the members and the next members. The maximum count stands for

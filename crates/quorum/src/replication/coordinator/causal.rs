@@ -18,9 +18,10 @@ use super::{Coordinator, First, MALFORMED, UNEXPECTED};
 use crate::replication::context::Ctx;
 use crate::types::error::{Error, Refusal};
 use crate::types::message::{Answer, Ask, Reply};
-use crate::types::operation::{Action, Context, Seen};
+use crate::types::operation::{Action, Context};
 use crate::types::record::{Record, Sibling, find_write, write_id, write_ids};
 use crate::types::session::Dependencies;
+use crate::types::version::Seen;
 
 impl Coordinator {
     /// Asks a replica to assign a dot to a causal value.

@@ -11,9 +11,9 @@ use super::pending::{Pending, Phase};
 use super::read::durability;
 use crate::replication::context::Ctx;
 use crate::types::message::{Answer, Epoch, Reply};
-use crate::types::operation::Seen;
 use crate::types::record::digest;
 use crate::types::session::{Token, hash};
+use crate::types::version::Seen;
 use crate::types::view::Owners;
 
 /// Versions that not all replicas are known to hold, by operation number.

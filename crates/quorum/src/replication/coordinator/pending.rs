@@ -17,10 +17,11 @@ use crate::types::error::{Error, Refusal};
 use crate::types::keyspace::Manner;
 use crate::types::level::{Level, Sloppy};
 use crate::types::message::{Ask, Body, Epoch, Reply};
-use crate::types::operation::{Action, Context, OperationId, Seen};
+use crate::types::operation::{Action, Context, OperationId};
 use crate::types::record::{Proposal, Record};
 use crate::types::session::{Durability, Token};
-use crate::types::version::Ordinal;
+use crate::types::tally::Tally;
+use crate::types::version::{Ordinal, Seen};
 use crate::types::view::Owners;
 
 /// An operation in flight.
@@ -297,4 +298,8 @@ impl Pending {
             (Phase::Mint | Phase::Write { .. } | Phase::Accept { .. }, _) => indeterminate,
         }
     }
+}
+
+pub(super) fn empty_tally(cx: &Ctx, owners: &Owners, level: Level) -> Tally {
+    Tally::new(owners, level, cx.zone(), Epoch::default(), 0).sized_for(&cx.view, cx.next_replicas())
 }

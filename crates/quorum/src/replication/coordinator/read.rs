@@ -23,10 +23,11 @@ use crate::types::keyspace::Manner;
 use crate::types::level::Level;
 use crate::types::merging::merge_values;
 use crate::types::message::{Answer, Ask, Reply};
-use crate::types::operation::{Action, Context, Done, Seen};
+use crate::types::operation::{Action, Context, Done};
 use crate::types::record::{Record, Takeover, digest};
 use crate::types::session::Durability;
 use crate::types::tally::Tally;
+use crate::types::version::Seen;
 use crate::types::view::Owners;
 
 /// The merged result of a read.

@@ -9,7 +9,7 @@ use quorate_core::Time;
 use quorate_storage::Key;
 
 use super::Coordinator;
-use super::pending::{Origin, Pending, Phase, Target};
+use super::pending::{Origin, Pending, Phase, Target, empty_tally};
 use super::round::Round;
 use super::sloppy;
 use super::write_order::WriteOrder;
@@ -24,7 +24,6 @@ use crate::types::level::Level;
 use crate::types::message::Epoch;
 use crate::types::operation::{Action, Change, Operation, OperationId};
 use crate::types::session::{Floor, Token};
-use crate::types::tally::Tally;
 use crate::types::version::Ordinal;
 use crate::types::view::{Member, Owners};
 
@@ -254,10 +253,6 @@ fn check_availability(cx: &mut Ctx, peers: &mut Peers, pending: &Pending) -> Res
         }
     }
     Err(Error::Unavailable { alive: short.have, needed: short.needed })
-}
-
-pub(super) fn empty_tally(cx: &Ctx, owners: &Owners, level: Level) -> Tally {
-    Tally::new(owners, level, cx.zone(), Epoch::default(), 0).sized_for(&cx.view, cx.next_replicas())
 }
 
 /// Raises a read's level as far as the session requires.

@@ -23,10 +23,10 @@ use crate::replication::hinted_handoff::PartialWrite;
 use crate::types::config::HandOff;
 use crate::types::error::{Error, Refusal};
 use crate::types::message::{Answer, Ask, Reply};
-use crate::types::operation::{Action, Context, Done, Seen};
+use crate::types::operation::{Action, Context, Done};
 use crate::types::record::{Latest, Record};
 use crate::types::session::Durability;
-use crate::types::version::Stamp;
+use crate::types::version::{Seen, Stamp};
 
 impl Coordinator {
     /// Timestamps a last-writer-wins value, later than all that the writer and its session have seen.

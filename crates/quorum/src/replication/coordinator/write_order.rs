@@ -22,9 +22,8 @@ use std::time::Duration;
 
 use quorate_core::NodeId;
 
-use super::pending::{Pending, Phase};
+use super::pending::{Pending, Phase, empty_tally};
 use super::round::Round;
-use super::start::empty_tally;
 use super::{Coordinator, First, UNEXPECTED};
 use crate::replication::context::Ctx;
 use crate::types::keyspace::Manner;

@@ -7,9 +7,9 @@ use quorate_core::StoreId;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
-use crate::types::operation::{Context, Seen};
+use crate::types::operation::Context;
 use crate::types::record::{put_writes, read_writes};
-use crate::types::version::Stamp;
+use crate::types::version::{Seen, Stamp};
 
 impl Context {
     /// Encodes the context, for example for a remote client.

@@ -4,8 +4,7 @@ use std::fmt;
 
 use quorate_core::StoreId;
 
-use crate::types::operation::Seen;
-use crate::types::version::Stamp;
+use crate::types::version::{Seen, Stamp};
 
 /// A version. Its `Ord` is arbitrary, and only lets dependencies be compared.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
