@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use clap::ValueEnum as _;
 use quorate_core::ClusterId;
+use quorate_raft::Log;
+use quorate_raft::recovery::{ConvertError, convert_format_1};
 use tempfile::TempDir;
 use thiserror::Error;
 
@@ -34,7 +36,7 @@ impl Directory {
     /// # Errors
     ///
     /// Returns [`DirectoryError`]. Nothing has changed then, except that an empty folder may have been
-    /// created.
+    /// created, or a conversion begun that the next call resumes.
     pub fn open(path: Option<&Path>, wanted: Wanted) -> Result<Self, DirectoryError> {
         let Some(path) = path else {
             let temporary =
@@ -114,7 +116,8 @@ impl Directory {
         // Older directories have no checksum.
         let is_intact =
             || text.split_once("checksum=").is_some_and(|(fields, _)| with_checksum(fields) == text);
-        if lines.next().is_some() && !is_intact() {
+        let has_checksum = lines.next().is_some();
+        if has_checksum && !is_intact() {
             return Err(damaged());
         }
         if let Some(wanted) = wanted.nodes.filter(|wanted| *wanted != nodes) {
@@ -129,10 +132,23 @@ impl Directory {
         let level = chosen_level(store, wanted.level)?.unwrap_or(known);
         let cluster = ClusterId::new(cluster);
         let there = Self { path, cluster, nodes, store, replicas, level, founded, _temporary: None };
+        if store == StoreKind::Raft && !has_checksum {
+            there.convert_logs()?;
+        }
         if level != known {
             there.save()?;
         }
         Ok(there)
+    }
+
+    /// Converts the logs if they are in Raft's format 1, as those of an older directory may be. A log that does
+    /// not open is left out, and its node reports the cause.
+    fn convert_logs(&self) -> Result<(), DirectoryError> {
+        let existing = (1..=self.nodes).filter(|id| self.node(*id).is_dir());
+        match convert_format_1(existing.filter_map(|id| Some((id, Log::open(self.node(id)).ok()?)))) {
+            Ok(_) | Err(ConvertError::Empty) => Ok(()),
+            Err(error) => Err(DirectoryError::Conversion(error)),
+        }
     }
 
     /// The cluster ID.
@@ -252,6 +268,9 @@ pub enum DirectoryError {
         /// The version it has.
         version: String,
     },
+    /// The nodes' logs are in an older format, and were not converted.
+    #[error("the logs are in Raft format 1: {0}")]
+    Conversion(#[source] ConvertError),
     /// The requested node count differs from the saved one.
     #[error("the cluster has {there} nodes, not {wanted}; omit --nodes or use a new --dir")]
     Nodes {
@@ -293,7 +312,7 @@ impl DirectoryError {
     }
 }
 
-const FILE: &str = "cluster";
+pub(crate) const FILE: &str = "cluster";
 const VERSION: &str = "1";
 const NODES: u64 = 3;
 const REPLICAS: u8 = 3;

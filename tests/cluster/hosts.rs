@@ -190,8 +190,7 @@ async fn a_rolling_upgrade_loses_nothing_and_can_be_undone() {
     assert_eq!(ask(hosts.load.port(1), "SET session 1 EX 1000").await, "+OK");
     for (id, program) in [(1, PROGRAM), (2, PROGRAM), (3, PROGRAM), (1, &released)] {
         hosts.stop(id, "TERM").await;
-        let flag = if id == 2 { " --keep-format" } else { "" };
-        hosts.spawn(id, program, &(hosts.serve_words(id, &peers) + flag)).await;
+        hosts.spawn(id, program, &hosts.serve_words(id, &peers)).await;
         hosts.load.progress().await;
         assert_eq!(ask(hosts.load.port(id), "PERSIST session").await, ":1");
         assert_eq!(ask(hosts.load.port(id), "EXPIRE session 1000").await, ":1");

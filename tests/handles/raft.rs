@@ -95,18 +95,6 @@ async fn a_cancelled_shutdown_releases_dropped_leases_and_stops_the_coordinator(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_coordinator_in_format_1_is_unhealthy() {
-    let mut config = Config::new(1);
-    config.format_version = 1;
-    let coordinator = Coordinator::new(alone(config, LockTable::default()).await);
-    assert_eq!(coordinator.lock("a", TTL).await.unwrap_err(), LockError::NoClock);
-    // The response may come before the status that shows its entry as applied.
-    coordinator.node().wait(|status| status.applied == status.last.index).await.unwrap();
-    assert_eq!(coordinator.node().health(), Ok(()));
-    assert!(coordinator.health().is_err_and(|why| !why.is_stopped()));
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_closed_transport_needs_a_restart() {
     let network = MemoryNetwork::new(1.into());
     let node = start(&network, config_alone(1), LockTable::default()).await;
@@ -209,7 +197,6 @@ fn config() {
         ("election_timeout_max", json!("250ms")),
         ("disk_stall_max", json!("250ms")),
         ("lease_drift_ppm", json!(250_001)),
-        ("format_version", json!(3)),
         ("reads_max", json!(0)),
     ] {
         super::configs::check::<Config>(required.clone(), field, rejected);

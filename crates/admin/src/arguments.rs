@@ -73,6 +73,11 @@ fn service(text: &str) -> Result<String, &'static str> {
     is_valid.then(|| name.to_owned()).ok_or("a service's name has only ASCII letters, digits, - and _")
 }
 
+fn member_directory(text: &str) -> Result<(NodeId, PathBuf), String> {
+    let (node, path) = text.split_once('=').ok_or("expected ID=PATH, such as 1=/var/lib/node-1")?;
+    Ok((node.parse().map_err(|error| format!("invalid node ID: {error}"))?, path.into()))
+}
+
 #[cfg(feature = "tls")]
 #[derive(Args)]
 #[command(next_help_heading = "TLS")]
@@ -170,6 +175,15 @@ pub(crate) enum OfflineCommand {
         /// The node's ID, if the directory does not record it
         #[arg(long, value_name = "ID")]
         node: Option<NodeId>,
+        /// Do not ask for confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Convert a stopped Raft group from format 1. It needs the directories of a majority of the voters
+    Convert {
+        /// Each member's node ID and directory
+        #[arg(required = true, value_name = "ID=PATH", value_parser = member_directory)]
+        members: Vec<(NodeId, PathBuf)>,
         /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,

@@ -2,6 +2,7 @@
 
 mod backup;
 mod change;
+mod conversion;
 mod deletion;
 mod describe;
 mod directory;
@@ -48,6 +49,7 @@ pub(crate) fn run(command: &OfflineCommand, arguments: &Arguments) -> ExitCode {
         OfflineCommand::Recover { source, survivors, node, yes } => {
             (recover_all_or_one(source, survivors, arguments, *node, *yes), true)
         }
+        OfflineCommand::Convert { members, yes } => (conversion::convert(members, group, *yes), true),
         OfflineCommand::Rejoin { source, options } => {
             (change::rejoin(source, options.recovered, options.yes), true)
         }

@@ -86,7 +86,7 @@ impl Value {
         // The user did not write the wrapper of a serde command.
         let inner = text.strip_prefix("Typed(").and_then(|rest| rest.strip_suffix(')'));
         let text = inner.unwrap_or(&text).to_owned();
-        let bytes = command.encode_self_describing().unwrap_or_else(|| command.encode());
+        let bytes = command.encode();
         Ok(Self { bytes: bytes.map_err(|error| format!("{text} does not encode: {error}"))?, text })
     }
 }
@@ -150,7 +150,7 @@ impl<S: Machine> State for S {
     }
 
     fn snapshot_view(&self) -> SnapshotWriter {
-        self.self_describing_snapshot()
+        self.snapshot_writer()
     }
 
     fn as_any(&self) -> &dyn Any {

@@ -18,7 +18,7 @@ fn an_invalid_setting_is_named() {
     assert_eq!(rejected(bank().seeds(3..3)), "seeds");
     assert_eq!(rejected(bank().nodes(2)), "nodes");
     assert_eq!(rejected(bank().calls(0)), "calls");
-    assert_eq!(rejected(bank().configure(|config| config.format_version = 3)), "configure.format_version");
+    assert_eq!(rejected(bank().configure(|config| config.reads_max = 0)), "configure.reads_max");
     assert_eq!(rejected(bank().configure(|config| config.group = 1)), "configure.group");
     assert_eq!(rejected(next().upgrade_to(next()).upgrade_to(next())), "upgrade_to");
     let threaded = next().configure(|config| config.apply_on_thread = true);

@@ -379,6 +379,6 @@ impl<S> fmt::Debug for Client<S> {
 
 /// The application version that a command needs, and its bytes.
 fn encode<S: StateMachine>(command: S::Command) -> Result<(u32, Bytes), ClientError> {
-    let bytes = command.encode_self_describing().unwrap_or_else(|| command.encode());
+    let bytes = command.encode();
     Ok((S::required_version(&command), bytes.map_err(|error| ClientError::Codec(error.to_string()))?))
 }

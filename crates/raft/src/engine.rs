@@ -8,7 +8,7 @@ mod applier;
 
 mod clocks;
 pub(crate) mod command;
-mod compat;
+pub(crate) mod compat;
 mod consensus;
 #[cfg(feature = "driver")]
 pub(crate) mod deferral;
@@ -261,7 +261,7 @@ impl Engine {
             Input::Propose { id, command } => {
                 let command = EncodedCommand {
                     bytes: command,
-                    conditions: None,
+                    required_version: 0,
                     growth: 0,
                     priority: Priority::Normal,
                 };
@@ -461,7 +461,7 @@ impl Core for Engine {
         let timers = [
             consensus.election.deadline(state),
             consensus.replication.deadline(state),
-            parts.handshake.deadline(state),
+            Some(parts.handshake.deadline()),
         ];
         let calls = [parts.proposals.deadline(), consensus.reads.deadline(), parts.admin.deadline()];
         earliest([earliest(timers), earliest(calls), self.repair_deadline(), parts.stop_checks.deadline()])
@@ -471,7 +471,7 @@ impl Core for Engine {
         let Self { state, consensus, .. } = self;
         let hard = state.hard();
         let mut hasher = Fingerprint::default();
-        (hard.term, hard.vote, hard.standing, &hard.stores).hash(&mut hasher);
+        (hard.term, hard.vote, &hard.stores).hash(&mut hasher);
         (state.role(), state.leader(), state.log.commit(), consensus.applying.applied()).hash(&mut hasher);
         consensus.election.hash(state, &mut hasher);
         consensus.replication.hash(state, &mut hasher);

@@ -112,7 +112,9 @@ pub mod status;
 #[cfg(feature = "driver")]
 #[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use node::{links, recovery};
-pub use types::{config, error, seed, state_machine, wire};
+#[doc(hidden)]
+pub use types::wire;
+pub use types::{config, error, seed, state_machine};
 
 #[doc(inline)]
 pub use config::Config;

@@ -3,10 +3,10 @@
 mod net;
 
 use quorate_core::Rng;
+use quorate_raft::Config;
 use quorate_raft::engine::{AdminRequest, EngineInput, Envelope};
 use quorate_raft::members::Change;
 use quorate_raft::wire::Payload;
-use quorate_raft::{Config, wire};
 
 use self::net::Net;
 
@@ -184,19 +184,19 @@ fn envelopes_round_trip_and_damaged_ones_never_panic() {
     net.change(2, swap());
     net.pass();
     let encode = |envelope: &Envelope| {
-        let (head, payloads) = wire::encode_envelope(envelope);
+        let (head, payloads) = envelope.encode_parts();
         [head.to_vec(), payloads.concat()].concat()
     };
     let mut rng = Rng::from_seed(1);
     for envelope in &net.delivered {
         let bytes = encode(envelope);
-        assert_eq!(wire::decode_envelope(bytes.clone().into()).as_ref(), Ok(envelope));
-        assert!(wire::decode_envelope(bytes[..rng.index(bytes.len())].to_vec().into()).is_err());
+        assert_eq!(Envelope::decode(bytes.clone().into()).as_ref(), Ok(envelope));
+        assert!(Envelope::decode(bytes[..rng.index(bytes.len())].to_vec().into()).is_err());
         for _ in 0..20 {
             let mut damaged = bytes.clone();
             damaged[rng.index(bytes.len())] = rng.next_u64() as u8;
-            if let Ok(decoded) = wire::decode_envelope(damaged.into()) {
-                assert_eq!(wire::decode_envelope(encode(&decoded).into()), Ok(decoded));
+            if let Ok(decoded) = Envelope::decode(damaged.into()) {
+                assert_eq!(Envelope::decode(encode(&decoded).into()), Ok(decoded));
             }
         }
     }

@@ -253,17 +253,14 @@ async fn tokens_grow_across_a_restart_from_snapshots_and_a_restore() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn bad_arguments_and_format_1_are_refused() {
-    let mut config = config_alone(1);
-    config.format_version = 1;
-    let member = start(config, Memory::new(1), &MemoryHub::new(), 1).await;
+async fn bad_arguments_are_refused() {
+    let member = start(config_alone(1), Memory::new(1), &MemoryHub::new(), 1).await;
     let long = "x".repeat(5000);
     for (name, value, ttl, expected) in [
         ("job", "", Duration::ZERO, "ttl must be from 100 ms to 24 hours, but is 0ns"),
         ("job", "", Duration::MAX, "ttl must be from"),
         (&long, "", TTL, "name must have at most 1024 bytes, but has 5000"),
         ("job", &long, TTL, "value must have at most 4096 bytes, but has 5000"),
-        ("job", "", TTL, "leases need Raft format 2"),
     ] {
         let error = member.campaign(name, value, ttl).await.unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");

@@ -33,10 +33,15 @@ pub(crate) fn open(disk: &SimulatedDisk) -> Log<SimulatedDisk> {
 }
 
 impl<S: StateMachine> Group<S> {
+    /// A group without disks or running nodes.
+    pub(crate) fn stopped(tune: fn(&mut Config)) -> Self {
+        let (disks, nodes) = Default::default();
+        Self { hub: MemoryHub::new(), disks, nodes, tune, heals: false, boots: 0 }
+    }
+
     /// Starts nodes 1 to 3, and makes node 1 the leader.
     pub(crate) async fn new(tune: fn(&mut Config), machine: impl Fn(u64) -> S) -> Self {
-        let (disks, nodes) = Default::default();
-        let mut group = Self { hub: MemoryHub::new(), disks, nodes, tune, heals: false, boots: 0 };
+        let mut group = Self::stopped(tune);
         // Groups with different IDs draw different cluster instances.
         let mut config = Config::new(1);
         tune(&mut config);
@@ -47,9 +52,7 @@ impl<S: StateMachine> Group<S> {
         for node in group.nodes.values() {
             soon(node.wait(|status| status.applied > 0)).await.expect("the node runs");
         }
-        if group[1].status().format_version == 2 {
-            group[1].transfer_leadership(1).await.expect("node 1 leads");
-        }
+        group[1].transfer_leadership(1).await.expect("node 1 leads");
         group
     }
 

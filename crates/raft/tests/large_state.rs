@@ -107,18 +107,6 @@ async fn a_damaged_or_missing_part_is_not_served_and_the_node_is_rebuilt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn format_1_keeps_a_snapshot_in_one_file() {
-    let format_1 = |config: &mut Config| {
-        small_parts(config);
-        config.format_version = 1;
-    };
-    let group = Group::new(format_1, |_| Journal::default()).await;
-    fill(&group, 30).await;
-    soon(group[1].wait(|status| status.first > 1)).await.unwrap();
-    assert_eq!(parts(&group.disks[&1]), [""; 0]);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_removed_group_leaves_no_data() {
     let mut group = Group::new(small_parts, |_| Journal::default()).await;
     fill(&group, 30).await;

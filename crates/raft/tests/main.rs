@@ -8,6 +8,8 @@ mod catalogue;
 #[cfg(all(feature = "driver", feature = "typed"))]
 mod clients;
 mod conformance;
+#[cfg(all(feature = "driver", feature = "wal", feature = "typed"))]
+mod conversion;
 #[cfg(all(feature = "driver", feature = "typed"))]
 mod coordination;
 mod core;

@@ -21,13 +21,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, Fingerprint, NodeId, StoreId, Time};
+use quorate_raft::Config;
 use quorate_raft::engine::{Engine, EngineInput, EngineOutput, Envelope, Input, Output, ProposalId};
 use quorate_raft::status::{RoleKind, Status};
 use quorate_raft::storage::{
     Entry, EntryId, EntryPayload, HardState, Index, Recovered, Term, TermRun, Write,
 };
 use quorate_raft::wire::Payload;
-use quorate_raft::{Config, wire};
 use quorate_sim::explore::{Explored, Explorer, GlobalState};
 use quorate_sim::node::Start;
 use quorate_sim::{Action, Event, Node, Violation};
@@ -219,7 +219,7 @@ impl Node for Replica {
             later.handle(Time::ZERO, Input::Persisted(last.id).into());
             while let Some(output) = later.poll() {
                 if let EngineOutput::Send { to, envelope } = output {
-                    let (head, payloads) = wire::encode_envelope(&envelope);
+                    let (head, payloads) = envelope.encode_parts();
                     state.write_u64(to.get());
                     state.write(&head);
                     payloads.iter().for_each(|payload| state.write(payload));

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, StoreId, Time};
 use quorate_raft::engine::{Engine, EngineInput, EngineOutput, Input, Output, ProposalId, ReadId};
 use quorate_raft::status::{Event, RoleKind};
-use quorate_raft::storage::{EntryId, Recovered, SnapshotMeta, Standing, TermRun, WriteId};
-use quorate_raft::wire::{Message, Payload, SnapshotProgress};
+use quorate_raft::storage::{EntryId, Recovered, SnapshotMeta, TermRun, WriteId};
+use quorate_raft::wire::{Payload, SnapshotProgress};
 use quorate_raft::{Config, ProposeError};
 
 use self::peers::{OTHER, PEER, Peers, THIS, config, form_cluster};
@@ -173,49 +173,6 @@ fn the_vote_of_another_disk_does_not_count() {
     assert_eq!(candidate.raft.status().role, RoleKind::Candidate);
     candidate.from(PEER, term, vote);
     assert_eq!(candidate.raft.status().role, RoleKind::Leader);
-}
-
-/// Format 1 records no stores in the log, so there the voter checks the candidate's.
-#[test]
-fn in_format_1_a_candidate_with_another_disk_gets_no_vote() {
-    let mut config = config(THIS);
-    config.format_version = 1;
-    let mut recovered = Recovered { store: StoreId::new(1), ..Recovered::default() };
-    // A node that has never had a term votes only in a first election.
-    recovered.hard_state.term = 1;
-    recovered.hard_state.standing = Standing::Voter;
-    recovered.memberships = vec![(1, [THIS, PEER, OTHER].into_iter().collect())];
-    recovered.terms = vec![TermRun { first: 1, term: 1 }];
-    recovered.last = 1;
-    let mut voter = Engine::new(config, recovered, BootId::new(9), 1, Time::ZERO).expect("the node starts");
-    let mut grants = |store: u128, payload: Payload| {
-        let message = Message { term: 5, store: StoreId::new(store), standing: Standing::Voter, payload };
-        voter.handle(Time::ZERO, EngineInput::Received { from: PEER, envelope: message.into() });
-        let mut has_granted = false;
-        while let Some(output) = voter.poll() {
-            match output {
-                EngineOutput::Raft(Output::Persist(write)) => {
-                    voter.handle(Time::ZERO, Input::Persisted(write.id).into());
-                }
-                EngineOutput::Send { envelope, .. } => {
-                    has_granted |= matches!(
-                        envelope.message().map(|message| &message.payload),
-                        Some(
-                            Payload::PreVoteReply { granted: true, .. }
-                                | Payload::VoteReply { granted: true }
-                        )
-                    );
-                }
-                _ => {}
-            }
-        }
-        has_granted
-    };
-    let last = EntryId::new(4, 9);
-    assert!(grants(2, Payload::PreVote { last }));
-    assert!(!grants(22, Payload::PreVote { last }));
-    assert!(!grants(22, Payload::Vote { last }));
-    assert!(grants(2, Payload::Vote { last }));
 }
 
 #[test]

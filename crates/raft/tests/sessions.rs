@@ -168,16 +168,6 @@ async fn a_simulation_can_fix_the_wall_clock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn format_1_takes_commands_without_stamps_and_refuses_sessions() {
-    let group = counters(|config| config.format_version = 1).await;
-    for id in 1..=3 {
-        assert_eq!(group[id].propose(1).await, Ok(id));
-        assert!(matches!(group[id].session().await, Err(ProposeError::Unsupported(_))));
-    }
-    assert_eq!(group[1].read(|counter| counter.stamps[2].0).await, Ok(std::time::UNIX_EPOCH));
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_command_that_looks_like_a_session_request_stays_data() {
     let group = Group::new(|_| {}, |_| Journal::default()).await;
     assert!(matches!(group[1].open_session().await, Err(ProposeError::Unsupported(_))), "no response codec");

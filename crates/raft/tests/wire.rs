@@ -5,10 +5,9 @@ use std::hash::Hasher;
 use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_core::{BootId, Fingerprint, NodeId, Rng, StoreId};
+use quorate_raft::engine::Envelope;
 use quorate_raft::storage::{Entry, EntryId, EntryPayload, Membership, SnapshotMeta, Standing};
-use quorate_raft::wire::{
-    Message, Payload, SnapshotProgress, WireError, decode, decode_envelope, encode, encode_envelope,
-};
+use quorate_raft::wire::{Message, Payload, SnapshotProgress, WireError, decode, encode};
 
 fn bytes_of(message: &Message) -> Bytes {
     let (head, payloads) = encode(message);
@@ -132,6 +131,13 @@ fn a_truncated_message_or_trailing_bytes_are_refused() {
 }
 
 #[test]
+fn a_message_without_an_envelope_is_refused_with_the_upgrade_step() {
+    let error = Envelope::decode(bytes_of(&message(&mut Rng::from_seed(0), 0))).unwrap_err();
+    assert_eq!(error, WireError::PeerTooOld);
+    assert!(error.to_string().contains("first run release 0.1.5"), "{error}");
+}
+
+#[test]
 fn a_claimed_length_allocates_nothing() {
     let empty = Payload::Append { previous: EntryId::ZERO, commit: 0, entries: Vec::new() };
     let message = Message { term: 1, store: StoreId::new(1), standing: Standing::Voter, payload: empty };
@@ -170,8 +176,8 @@ proptest! {
         for control in controls {
             // An empty header, term and store.
             let bytes = Bytes::from([&[2, 1][..], &[0; 56], &control].concat());
-            prop_assert_eq!(&encode_envelope(&decode_envelope(bytes.clone()).unwrap()).0, &bytes);
-            prop_assert!((0..bytes.len()).all(|cut| decode_envelope(bytes.slice(..cut)).is_err()));
+            prop_assert_eq!(&Envelope::decode(bytes.clone()).unwrap().encode(), &bytes);
+            prop_assert!((0..bytes.len()).all(|cut| Envelope::decode(bytes.slice(..cut)).is_err()));
         }
     }
 }

@@ -38,9 +38,6 @@ pub(crate) struct Options {
     /// The cluster's ID in hexadecimal. Nodes with another ID cannot connect
     #[arg(long, default_value = "1", value_parser = |text: &str| u64::from_str_radix(text, 16))]
     cluster: u64,
-    /// Keep the cluster in the format of release 0.1.1, so that an upgrade can be undone
-    #[arg(long)]
-    keep_format: bool,
     /// This node's certificate (PEM), for mutual TLS between nodes
     #[arg(long, requires_all = ["tls_key", "tls_ca"])]
     tls_cert: Option<PathBuf>,
@@ -65,10 +62,7 @@ pub(super) async fn run(options: Options) -> Result<String, Failure> {
     let Options { id, redis, .. } = &options;
     let clients = TcpListener::bind(redis).await.map_err(|error| format!("--redis {redis}: {error}"))?;
     let endpoint = Arc::new(endpoint(&options).await?);
-    let mut config = Config::new(*id).members(peers);
-    if options.keep_format {
-        config.format_revision = 0;
-    }
+    let config = Config::new(*id).members(peers);
     let node = Replicated::start(config, options.dir.clone(), endpoint.clone()).await?;
     Console::default().line(format_args!(
         "node={id} listen={} redis={}",

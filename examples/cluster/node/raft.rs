@@ -74,29 +74,6 @@ impl Replicated {
         }
     }
 
-    /// Whether all members can decode the operations. A member of release 0.1.0 would stop at a newer one.
-    async fn is_decodable(&self, ops: &[Op]) -> Result<bool, Refused> {
-        let is_upgraded = || self.node.status().format_version >= 2;
-        if is_upgraded() || ops.iter().all(Op::is_format_1) {
-            return Ok(true);
-        }
-        // A node also reports format 1 until it has joined its cluster.
-        self.node.read(|_| ()).await?;
-        Ok(is_upgraded())
-    }
-
-    /// Writes the operations that format 1 can express, and refuses the others.
-    async fn write_format_1(&self, ops: Vec<Op>) -> Vec<Result<Answer, Refused>> {
-        let ops: Vec<_> = ops.into_iter().map(Op::without_expiry).collect();
-        let written = self.propose(ops.iter().flatten().cloned().collect()).await;
-        let mut answers = each(written, ops.len()).into_iter();
-        let answer = |op: Option<Op>| op.and_then(|_| answers.next());
-        ops.into_iter()
-            .map(answer)
-            .map(|answer| answer.unwrap_or(Err(Refused::unsuited(NEEDS_UPGRADE))))
-            .collect()
-    }
-
     async fn propose(&self, ops: Vec<Op>) -> Result<Vec<Answer>, Refused> {
         let (batch, mut tries) = (Batch(ops), 1);
         loop {
@@ -164,12 +141,7 @@ impl Member for Replicated {
 impl Backend for Replicated {
     async fn write(&self, Batch(ops): Batch) -> Vec<Result<Answer, Refused>> {
         let count = ops.len();
-        let written = match self.is_decodable(&ops).await {
-            Ok(true) => self.propose(ops).await,
-            Ok(false) => return self.write_format_1(ops).await,
-            Err(refused) => Err(refused),
-        };
-        each(written, count)
+        each(self.propose(ops).await, count)
     }
 
     async fn read(&self, queries: Vec<Query>) -> Vec<Result<Found, Refused>> {
@@ -183,10 +155,6 @@ impl Backend for Replicated {
             return Ok(self.find(queries).await?.into_iter().map(Answer::Found).collect());
         }
         ops.insert(0, Op::Reserve(ops.iter().map(Op::growth_max).sum()));
-        if !self.is_decodable(&ops).await? {
-            let ops: Option<_> = ops.into_iter().skip(1).map(Op::without_expiry).collect();
-            return self.propose(ops.ok_or_else(|| Refused::unsuited(NEEDS_UPGRADE))?).await;
-        }
         let mut answers = self.propose(ops).await?;
         if answers.remove(0) == Answer::Full { Err(Refused::unsuited(FULL)) } else { Ok(answers) }
     }
@@ -257,8 +225,6 @@ const TRIES_MAX: u32 = 4;
 const STAMP_BYTES_MAX: usize = 64;
 /// How often the leader looks for expired keys.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
-const NEEDS_UPGRADE: &str = "expiry, and transactions that both read and write, need Raft format 2; \
-                             upgrade all nodes first (INFO shows raft_format)";
 
 #[cfg(test)]
 mod tests {
@@ -267,10 +233,9 @@ mod tests {
     use super::*;
     use crate::store::{Condition, Deadline, Expiry, Previous};
 
-    async fn single(format_version: u8) -> (Replicated, tempfile::TempDir) {
+    async fn single() -> (Replicated, tempfile::TempDir) {
         let (mut config, dir) = (Config::new(1).members([(1, "")]), tempfile::tempdir().unwrap());
         config.bootstrap_wait = Duration::ZERO;
-        config.format_version = format_version;
         let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
         (Replicated::start(config, dir.path().into(), transport).await.unwrap(), dir)
     }
@@ -280,27 +245,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn format_1_refuses_only_what_an_old_node_cannot_decode() {
-        let (replica, _dir) = single(1).await;
-        let (expiring, refused) = (Expiry::Set(Deadline::After(9000)), Refused::unsuited(NEEDS_UPGRADE));
-        let ops = [("a", Expiry::Never), ("no", expiring), ("b", Expiry::Keep)];
-        let answers =
-            replica.write(Batch(ops.map(|(key, expiry)| set(key, "1".into(), expiry)).into())).await;
-        assert_eq!(answers, [Ok(Answer::Done), Err(refused.clone()), Ok(Answer::Done)]);
-
-        let (add, count) =
-            (|key: &'static str| Op::Add { key: key.into(), delta: 1 }, Op::Read(Query::Count));
-        assert_eq!(replica.transact(vec![add("a"), add("a")]).await, Ok([2, 3].map(Answer::Integer).into()));
-        for newer in [count.clone(), Op::Persist("a".into())] {
-            assert_eq!(replica.transact(vec![add("no"), newer]).await, Err(refused.clone()));
-        }
-        assert_eq!(replica.transact(vec![count]).await, Ok(vec![Answer::Found(Found::Integer(2))]));
-        replica.shutdown().await;
-    }
-
-    #[tokio::test]
     async fn a_new_cluster_takes_expiry_and_the_largest_command_at_once() {
-        let (replica, _dir) = single(2).await;
+        let (replica, _dir) = single().await;
         let expiry = Expiry::Set(Deadline::After(1));
         let room = COMMAND_BYTES_MAX
             - crate::store::BATCH_HEADER_BYTES

@@ -18,8 +18,6 @@
 //! | 11 | read | the query's kind and fields |
 //! | 12 | reserve | bytes |
 //! | 13 | sweep | |
-//!
-//! Release 0.1.0 knows kinds 1 to 6, and stops at any other.
 
 use std::cmp::Ordering;
 

@@ -79,28 +79,19 @@ impl Op {
         }
     }
 
-    /// Its equivalent for a store in which no key expires, if it has one. Release 0.1.0 can decode the
-    /// result.
+    /// Its equivalent for a store in which no key expires, if it has one.
     pub fn without_expiry(self) -> Option<Self> {
         match self {
             Self::Set { key, value, condition, previous, expiry: Expiry::Never | Expiry::Keep } => {
                 Some(Self::Set { key, value, condition, previous, expiry: Expiry::Never })
             }
-            op => op.is_format_1().then_some(op),
+            op @ (Self::SetMany(_)
+            | Self::Delete(_)
+            | Self::Add { .. }
+            | Self::Append { .. }
+            | Self::Clear) => Some(op),
+            _ => None,
         }
-    }
-
-    /// Whether release 0.1.0 can decode it.
-    pub const fn is_format_1(&self) -> bool {
-        matches!(
-            self,
-            Self::Set { expiry: Expiry::Never, .. }
-                | Self::SetMany(_)
-                | Self::Delete(_)
-                | Self::Add { .. }
-                | Self::Append { .. }
-                | Self::Clear
-        )
     }
 }
 

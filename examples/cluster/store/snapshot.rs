@@ -5,7 +5,7 @@
 //! little-endian. Storage and transport provide the checksums.
 //!
 //! Version 2 adds the store's clock to the header and a deadline after each entry's lengths (`u64` each). It
-//! is written only if a key has a deadline, so release 0.1.0 can read the snapshots of a rolling upgrade.
+//! is written only if a key has a deadline.
 
 use std::io::{self, BufReader, Read, Write};
 

@@ -23,9 +23,6 @@ pub(crate) fn check() -> impl FnMut(&World<Host>, &Step) -> Result<(), String> {
         for seen in seen(world, step) {
             match seen {
                 Seen::Voted { term, candidate } => {
-                    if host.has_lost_its_vote() {
-                        return Err(format!("n{node} votes in format 1, but has lost its earlier votes"));
-                    }
                     let vote = (durable.hard.term, durable.hard.vote);
                     if vote.0 <= *term && vote != (*term, Some(*candidate)) {
                         return Err(format!(

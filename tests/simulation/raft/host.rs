@@ -42,8 +42,6 @@ use super::uplink::Uplink;
 pub struct Host {
     id: NodeId,
     raft: Engine,
-    /// Whether its config allows format 2.
-    is_upgraded: bool,
     now: Time,
     store: StoreId,
     /// What its earlier disks held when they were lost.
@@ -147,7 +145,7 @@ impl Host {
         self.machine
     }
 
-    /// Whether its disk was lost, which makes it a non-voting member.
+    /// Whether its disk was lost, which takes its vote until it has caught up.
     pub fn is_wiped(&self) -> bool {
         self.wiped
     }
@@ -157,14 +155,9 @@ impl Host {
         self.durable().holds(id) || self.lost.iter().any(|disk| disk.holds(id))
     }
 
-    /// Whether it runs format 1 on a replaced disk, which that format never promotes.
-    pub fn has_lost_its_vote(&self) -> bool {
-        self.wiped && !self.is_upgraded
-    }
-
-    /// What may vote once a term: the disk, or in format 1 the node.
+    /// What may vote once a term: the disk.
     pub fn voter_identity(&self) -> StoreId {
-        if self.is_upgraded && self.wiped { self.store } else { StoreId::new(self.id.get().into()) }
+        if self.wiped { self.store } else { StoreId::new(self.id.get().into()) }
     }
 
     pub(super) fn members(&self) -> Members {
@@ -244,9 +237,6 @@ impl Host {
                     Ok(Some(newest)) => {
                         if self.durable().last() > 0 {
                             self.options.deployment.borrow_mut().with_log.insert(self.id);
-                        }
-                        if self.durable().hard.term > 0 {
-                            self.options.deployment.borrow_mut().with_term.insert(self.id);
                         }
                         let late = self.options.faults.disks.completion_delay_max;
                         if late.is_zero() {
@@ -412,7 +402,7 @@ impl Host {
                 let is_false = match event {
                     quorate_raft::status::Event::Misconfigured(Misconfiguration::ForeignCluster {
                         ..
-                    }) => !self.options.upgrades,
+                    }) => true,
                     quorate_raft::status::Event::RollbackDetected { .. } => {
                         self.options.deployment.borrow().restored != Some(self.id)
                     }

@@ -2,11 +2,10 @@
 
 use std::hash::{Hash, Hasher};
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use quorate_core::{Fingerprint, NodeId, Rng};
 use quorate_raft::engine::Envelope;
 use quorate_raft::storage::Write;
-use quorate_raft::wire;
 use quorate_raft::wire::Payload;
 use quorate_sim::Violation;
 
@@ -72,7 +71,7 @@ fn discriminant(payload: &Payload) -> u64 {
 pub(super) fn outline(write: &Write) -> String {
     let mut parts = vec![format!("#{}", write.id.sequence)];
     if let Some(hard) = &write.hard_state {
-        parts.push(format!("t{} vote {:?} {:?}", hard.term, hard.vote.map(NodeId::get), hard.standing));
+        parts.push(format!("t{} vote {:?}", hard.term, hard.vote.map(NodeId::get)));
     }
     parts.extend(write.snapshot.as_ref().map(|snapshot| format!("snapshot {}", snapshot.meta.last)));
     parts.extend(write.restart_after.map(|after| format!("restart after {after}")));
@@ -86,11 +85,7 @@ pub(super) fn outline(write: &Write) -> String {
 
 /// Encodes and decodes: what arrives must be what was sent.
 pub(super) fn through_the_wire(message: Envelope) -> Result<Envelope, Violation> {
-    let (header, slices) = wire::encode_envelope(&message);
-    let mut bytes = BytesMut::from(&header[..]);
-    slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
-    let bytes: Bytes = bytes.freeze();
-    match wire::decode_envelope(bytes) {
+    match Envelope::decode(message.encode()) {
         Ok(decoded) if decoded == message => Ok(decoded),
         other => Err(Violation::new("the wire keeps messages", format!("{message:?} became {other:?}"))),
     }
@@ -98,14 +93,12 @@ pub(super) fn through_the_wire(message: Envelope) -> Result<Envelope, Violation>
 
 /// Encodes, flips some bits and decodes. Any result is allowed, except a panic.
 pub(super) fn damaged_on_the_wire(message: &Envelope, rng: &mut Rng) {
-    let (header, slices) = wire::encode_envelope(message);
-    let mut bytes = BytesMut::from(&header[..]);
-    slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
+    let mut bytes = BytesMut::from(message.encode());
     for _ in 0..rng.range(1..4) {
         let place = rng.index(bytes.len());
         if let Some(byte) = bytes.get_mut(place) {
             *byte ^= 1 << rng.index(8);
         }
     }
-    let _ = wire::decode_envelope(bytes.freeze());
+    let _ = Envelope::decode(bytes.freeze());
 }

@@ -43,7 +43,6 @@ pub struct Execution {
     /// Its index and time.
     pub context: ApplyContext,
     pub(super) history: u64,
-    pub(super) is_self_describing: bool,
 }
 
 /// How many bytes are added to a snapshot, so that it takes several messages and files.
@@ -156,12 +155,7 @@ impl StateMachine for Registers {
             }
             self.state.history = hash.finish();
             self.state.registers[operation.register()] = operation.0;
-            observed.executions.push(Execution {
-                operation,
-                context,
-                history: self.state.history,
-                is_self_describing: command.is_self_describing(),
-            });
+            observed.executions.push(Execution { operation, context, history: self.state.history });
         }
         contexts.iter().map(ApplyContext::index).collect()
     }

@@ -1,4 +1,4 @@
-//! An operator who changes members, moves leadership, upgrades nodes, and mishandles disks and configs.
+//! An operator who changes members, moves leadership, and mishandles disks and configs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,7 +23,6 @@ use super::scenario::{Cluster, cluster};
 /// What hosts find when they next start.
 #[derive(Clone, Debug, Default)]
 pub struct Deployment {
-    pub(super) upgraded: BTreeSet<NodeId>,
     pub(super) programs: BTreeMap<NodeId, Program>,
     /// The highest application version that each node has started with.
     pub(super) versions_run: BTreeMap<NodeId, u32>,
@@ -34,8 +33,6 @@ pub struct Deployment {
     pub(super) restored: Option<NodeId>,
     /// The nodes that have stored an entry.
     pub(super) with_log: BTreeSet<NodeId>,
-    /// The nodes that have stored a term.
-    pub(super) with_term: BTreeSet<NodeId>,
 }
 
 /// A node's log and its state machine's database, which are moved together.
@@ -64,7 +61,7 @@ struct Operator {
     victim: Option<(NodeId, Index)>,
     unmounted: BTreeMap<NodeId, Directory>,
     copies: BTreeMap<NodeId, Directory>,
-    /// All initial members have joined a format 2 cluster.
+    /// All initial members have joined the cluster.
     formed: bool,
 }
 
@@ -83,9 +80,6 @@ pub fn operate(run: &mut Run, invariants: impl FnOnce(&mut World<Host>)) -> Resu
     options.bandwidth = swarm.pick("bytes_per_s", &[0, 0, 10_000, 100_000]);
     options.members_change = true;
     let hosts = (options.nodes + 3).min(5);
-    options.upgrades = swarm.chance("upgrade", 150_000);
-    let first_upgraded = if options.upgrades { options.nodes + 1 } else { 1 };
-    options.deployment.get_mut().upgraded = (first_upgraded..=hosts).map(NodeId::new).collect();
     let loss = match swarm.pick("disk_loss", &[0, 0, 1, 1, 2]) {
         1 if options.nodes >= 3 => DiskLoss::Minority,
         2 => DiskLoss::Any,
@@ -115,7 +109,6 @@ pub fn operate(run: &mut Run, invariants: impl FnOnce(&mut World<Host>)) -> Resu
         cluster.world.run_until(cluster.world.now() + Duration::from_secs(3))?;
         return cluster.history.check(cluster.world.trace());
     }
-    (1..=hosts).try_for_each(|node| upgrade(&mut cluster, node.into()))?;
     operator.make_all_voters(&mut cluster)?;
     cluster.settle()?;
     operator.restore_a_follower(&mut cluster)
@@ -126,14 +119,9 @@ impl Operator {
         let node = self.any_node();
         let joined = |id: u64| {
             let host = host(cluster, id.into());
-            host.status().format_version == 2
-                && has_log(cluster, id.into())
-                && host.durable().hard == host.memory().hard
+            has_log(cluster, id.into()) && host.durable().hard == host.memory().hard
         };
         self.formed |= (1..=cluster.options.nodes).all(joined);
-        if has_log(cluster, node) {
-            upgrade(cluster, node)?;
-        }
         match self.rng.index(13) {
             0..=4 => {
                 let change = self.any_change();
@@ -271,14 +259,6 @@ impl Operator {
             world.alive().all(|(_, host)| host.status().voter)
         })
     }
-}
-
-fn upgrade(cluster: &mut Cluster, node: NodeId) -> Result<(), Violation> {
-    if cluster.options.deployment.borrow_mut().upgraded.insert(node) {
-        cluster.world.crash(node)?;
-        cluster.world.start(node)?;
-    }
-    Ok(())
 }
 
 fn restart_on(cluster: &mut Cluster, node: NodeId, directory: Directory) -> Result<(), Violation> {

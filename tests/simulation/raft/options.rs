@@ -57,8 +57,6 @@ pub struct Options {
     pub rotten: Cell<Option<NodeId>>,
     /// Bytes per second on each link while the faults last. Zero is unlimited.
     pub bandwidth: u32,
-    /// Whether the operator upgrades from format 1. A late message in that format may then look foreign.
-    pub upgrades: bool,
     /// Whether the operator adds and removes members.
     pub members_change: bool,
     /// The optional features that are on.
@@ -123,7 +121,6 @@ impl Options {
             rotten: Cell::new(wipe.map(|(node, _)| node)),
             in_chaos: Cell::new(true),
             bandwidth: 0,
-            upgrades: false,
             members_change: false,
             features: Features::default(),
             deployment: RefCell::default(),
@@ -142,8 +139,7 @@ impl Options {
 
     /// The program that a host runs at its next start.
     pub(super) fn program(&self, node: NodeId) -> Program {
-        let first = if self.features.deploys_programs { Program::default() } else { Program::CURRENT };
-        self.deployment.borrow().programs.get(&node).copied().unwrap_or(first)
+        self.deployment.borrow().programs.get(&node).copied().unwrap_or_default()
     }
 
     /// The highest application version that the cluster may have committed.

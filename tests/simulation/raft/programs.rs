@@ -1,4 +1,4 @@
-//! The application's rolling upgrades: first to format 2.1, then through two application versions.
+//! The application's rolling upgrades, through two application versions.
 
 use bytes::Bytes;
 use quorate_core::NodeId;
@@ -7,26 +7,20 @@ use quorate_sim::Violation;
 
 use super::scenario::Cluster;
 
-/// What a host runs. The first program holds the cluster in format 2.0.
+/// What a host runs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(super) struct Program(u8);
 
 impl Program {
-    pub(super) const CURRENT: Self = Self(1);
-    pub(super) const LATEST: Self = Self(3);
-
-    pub(super) fn format_revision(self) -> u8 {
-        self.0.min(1)
-    }
+    pub(super) const LATEST: Self = Self(2);
 
     /// Its application version.
     pub(super) fn version(self) -> u32 {
-        self.0.saturating_sub(1).into()
+        self.0.into()
     }
 }
 
-/// A command with two encodings. Its first byte holds the version that it needs, and marks the newer
-/// encoding.
+/// A command whose first byte holds the version that it needs.
 pub(super) struct Command(pub(super) Bytes);
 
 impl Command {
@@ -35,11 +29,7 @@ impl Command {
     }
 
     pub(super) fn version(&self) -> u32 {
-        (self.0[0] & !SELF_DESCRIBING).into()
-    }
-
-    pub(super) fn is_self_describing(&self) -> bool {
-        self.0[0] & SELF_DESCRIBING != 0
+        self.0[0].into()
     }
 }
 
@@ -51,12 +41,6 @@ impl quorate_raft::state_machine::Command for Command {
     fn decode(bytes: Bytes) -> Result<Self, CommandError> {
         Ok(Self(bytes))
     }
-
-    fn encode_self_describing(&self) -> Option<Result<Bytes, CommandError>> {
-        Some(Ok([&[self.0[0] | SELF_DESCRIBING], &self.0[1..]].concat().into()))
-    }
-
-    const IS_BINCODE: Option<fn(&[u8]) -> bool> = Some(|bytes| bytes[0] & SELF_DESCRIBING == 0);
 }
 
 impl Cluster {
@@ -78,9 +62,9 @@ impl Cluster {
         nodes.into_iter().try_for_each(|node| self.deploy(node, Program::LATEST))
     }
 
-    /// Requires the cluster to commit the latest version and to drop its older data.
+    /// Requires the cluster to commit the latest version.
     pub(super) fn demand_latest_version(&mut self) -> Result<(), Violation> {
-        if !self.options.features.deploys_programs || self.options.deployment.borrow().upgraded.is_empty() {
+        if !self.options.features.deploys_programs {
             return Ok(());
         }
         // A sleeping group does its upgrade at the next call.
@@ -90,7 +74,7 @@ impl Cluster {
         }
         self.world.demand("the upgrade completes", self.patience() * 2, |world| {
             let mut statuses = world.alive().map(|(_, host)| host.status());
-            statuses.all(|it| it.application_version == Program::LATEST.version() && !it.has_bincode_data)
+            statuses.all(|it| it.application_version == Program::LATEST.version())
         })
     }
 
@@ -107,5 +91,3 @@ impl Cluster {
         Ok(())
     }
 }
-
-const SELF_DESCRIBING: u8 = 0x80;

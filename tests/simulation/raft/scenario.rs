@@ -47,12 +47,7 @@ pub fn cluster(run: &mut Run, options: Options, invariants: impl FnOnce(&mut Wor
 /// The invariant that was violated.
 pub fn simulate(run: &mut Run, invariants: impl FnOnce(&mut World<Host>)) -> Result<(), Violation> {
     let mut options = Options::draw(&mut run.swarm).with_features(&mut run.swarm);
-    // Format 1 has no leases, sessions or tokens, so most runs use format 2. It treats a lost disk
-    // differently.
-    if !run.swarm.chance("format_1", if options.wipe.is_some() { 600_000 } else { 150_000 }) {
-        options.deployment.get_mut().upgraded = (1..=options.nodes).map(NodeId::new).collect();
-        options.config.bootstrap_wait = Duration::ZERO;
-    }
+    options.config.bootstrap_wait = Duration::ZERO;
     let mut cluster = cluster(run, options, invariants);
     cluster.start()?;
     cluster.chaos()?;

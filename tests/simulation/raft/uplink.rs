@@ -32,7 +32,7 @@ impl Uplink {
         if busy_until.since(now) > Duration::from_millis(500) {
             return None;
         }
-        let (head, payloads) = wire::encode_envelope(envelope);
+        let (head, payloads) = envelope.encode_parts();
         let bytes = head.len() + payloads.iter().map(|payload| payload.len()).sum::<usize>();
         *busy_until = now.max(*busy_until) + Duration::from_secs(bytes as u64) / rate;
         Some(busy_until.since(now))

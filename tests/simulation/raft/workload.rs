@@ -13,13 +13,12 @@ impl Cluster {
     /// Has a random client make one request to this node.
     pub(super) fn ask_anything(&mut self, node: NodeId) {
         let features = &self.options.features;
-        let is_upgraded = self.options.deployment.borrow().upgraded.contains(&node);
-        let uses_leases = features.clocks_are_bounded && is_upgraded;
+        let uses_leases = features.clocks_are_bounded;
         let (weak_reads, sessions) = (features.weak_reads, features.sessions);
-        if sessions && is_upgraded && self.rng.chance(400_000) && self.ask_in_session(node) {
+        if sessions && self.rng.chance(400_000) && self.ask_in_session(node) {
             return;
         }
-        if weak_reads && is_upgraded && self.rng.chance(300_000) && self.ask_weakly(node) {
+        if weak_reads && self.rng.chance(300_000) && self.ask_weakly(node) {
             return;
         }
         if !self.rng.chance(300_000) {

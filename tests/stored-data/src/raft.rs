@@ -96,6 +96,9 @@ async fn a_released_log_keeps_its_snapshot_entries_and_hard_state() -> Result {
 #[tokio::test]
 async fn a_released_cluster_restarts_with_every_command_and_accepts_more() -> Result {
     crate::for_each_release(async |data| {
+        // Only the first release's group is in format 1. For the others, this changes nothing.
+        let log = |id: u64| Log::open(data.join(format!("raft-{id}"))).map(|log| (id, log));
+        quorate_raft::recovery::convert_format_1([log(1)?, log(2)?, log(3)?])?;
         for next in [COMMANDS, COMMANDS + 1] {
             let nodes = start(data, Config::new).await?;
             nodes[0].propose(next).await?;

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use quorate_raft::recovery::convert_format_1;
 use quorate_raft::storage::Storage;
 use quorate_raft::{ApplyContext, Config, Log, Node, SerdeStateMachine};
 use quorate_transport::MemoryNetwork;
@@ -77,6 +78,12 @@ async fn a_released_group_in_format_1_keeps_each_acknowledged_command_of_its_une
         let group = data.join("raft-format-1");
         let last = check_format(&group, 1)?;
         assert!(last[0] < last[1].min(last[2]) && last[1] != last[2], "{last:?}");
+        let refusal = start(&group, Config::new).await.err().ok_or("a node has started in format 1")?;
+        assert!(refusal.to_string().contains("quorate-admin convert"), "{refusal}");
+        let log = |id: u64| Log::open(group.join(id.to_string())).map(|log| (id, log));
+        assert!(convert_format_1([log(2)?]).is_err(), "one of three is no majority");
+        assert_eq!(check_format(&group, 1)?, last);
+        convert_format_1([log(1)?, log(2)?, log(3)?])?;
         let nodes = start(&group, Config::new).await?;
         nodes[0].wait(|status| status.format_version == 2 && status.format_revision == 1).await?;
         let stored = nodes[0].read(|state| state.orders.len() as u32).await?;

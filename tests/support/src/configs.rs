@@ -11,7 +11,8 @@ use serde_json::Value;
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// The settings that no longer exist. A file that has them must still load.
-const RETIRED_FIELDS: [&str; 2] = ["bootstrap_requires_all", "quarantine"];
+const RETIRED_FIELDS: [&str; 4] =
+    ["bootstrap_requires_all", "quarantine", "format_version", "format_revision"];
 
 /// The same for a `Cluster`, whose config is only loaded. A sharded server still has `await_restore`.
 const RETIRED_CLUSTER_FIELDS: [&str; 2] = ["await_restore", "adding"];

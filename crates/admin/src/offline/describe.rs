@@ -63,6 +63,9 @@ pub(super) fn directory(findings: &Findings, verify: bool) -> Report {
             "group {group} has stopped at a panic in one of the entries {first} to {last}; a restart names it"
         )),
     }));
+    for (group, _) in groups.iter().filter(|(_, replica)| replica.is_format_1) {
+        warnings.push(format!("group {group} is in format 1, on which no node starts; see `convert`"));
+    }
     let members = groups.iter().filter(|_| !verify).flat_map(|(group, replica)| {
         let members = replica.members.iter();
         members.map(|(id, address, votes)| {

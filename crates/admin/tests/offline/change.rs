@@ -33,6 +33,40 @@ async fn a_survivor_of_each_release_serves_alone_after_a_confirmed_recovery() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_majority_of_a_group_in_format_1_serves_after_a_confirmed_conversion() {
+    let data = Data(releases::since("590fed3").next().unwrap());
+    data.unchanged("", || {
+        assert!(data.run("inspect raft-1").1.contains("see `convert`"));
+        data.expect("convert 1=raft-1 3=raft-3", REFUSED);
+        data.expect("convert 1=raft-1 3=raft-3 --yes --group 9", REFUSED);
+        data.expect("convert 1=raft-1 3=missing --yes", WRONG_PATH);
+        assert_eq!(data.run("convert raft-1 --yes").0, 2);
+    });
+    let minority = data.expect("convert 1=raft-1 --yes", REFUSED);
+    assert!(minority["error"].as_str().unwrap().contains("2 are needed"), "{minority}");
+    data.expect("convert 1=raft-1 2=raft-3 --yes", REFUSED);
+
+    let done = data.expect("convert 1=raft-1 3=raft-3 --yes", DONE);
+    assert!(done["converted"] == serde_json::json!(["1", "3"]) && done["absent"][0] == "2", "{done}");
+    assert_eq!(data.expect("convert 1=raft-1 3=raft-3 --yes", DONE)["converted"], serde_json::json!([]));
+    let (network, mut nodes) = (MemoryNetwork::new(1.into()), Vec::new());
+    for id in [1, 3] {
+        data.expect(&format!("verify raft-{id}"), OK);
+        let log = Log::open(data.path(&format!("raft-{id}"))).unwrap();
+        nodes.push(
+            Node::start(Config::new(id), log, crate::Opaque, Arc::new(network.join(id.into())))
+                .await
+                .unwrap(),
+        );
+    }
+    nodes[0].wait(|status| status.leader.is_some()).await.unwrap();
+    nodes[0].propose(Bytes::new()).await.unwrap();
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
+
 #[test]
 fn a_log_that_names_no_node_needs_the_flag() {
     let data = Data(releases::since("590fed3").next().unwrap());

@@ -40,8 +40,10 @@ pub enum LockError {
     /// The cluster has 10,000 holders and waiters.
     #[error("not acquired: the cluster has {CLAIMS_MAX} holders and waiters; retry with backoff")]
     Full,
-    /// The cluster uses format 1, which has no replicated clock to expire leases by.
-    #[error("not acquired: leases need Raft format 2; check Config::format_version on every node")]
+    /// The replicated clock, by which leases expire, is still at the Unix epoch.
+    #[error(
+        "not acquired: the cluster's clock is not set; check the leader's wall clock and Config::start_time"
+    )]
     NoClock,
     /// The operating system's random number generator failed.
     #[error("not acquired: the system's random number generator failed: {0}")]

@@ -27,15 +27,12 @@ impl Handle for Coordinator {
         Handle::events(self.node())
     }
 
-    /// Succeeds while the node is healthy and its cluster has format 2, which leases need.
+    /// Succeeds while the node is healthy.
     fn health(&self) -> Result<(), Unhealthy> {
         match self.node().health() {
             Err(why) if why.is_stopped() => Err(why),
             _ if self.0.is_stopping.load(Ordering::Relaxed) => {
                 Err(Unhealthy::stopped("the node is stopping"))
-            }
-            Ok(()) if self.node().status().format_version < 2 => {
-                Err(Unhealthy::new("leases need Raft format 2; check Config::format_version on every node"))
             }
             health => health,
         }

@@ -75,7 +75,7 @@ async fn follow_table(node: &Node<LockTable>, published: &watch::Sender<Progress
     }
 }
 
-/// Regular ticks limit the time that is lost when a leader restarts or, before format 2.1, changes.
+/// Regular ticks limit the time that is lost when a leader restarts.
 const TICK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How long a node has no leader before it looks for the reason.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);

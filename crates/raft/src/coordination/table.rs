@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn the_layouts_are_frozen() {
+    fn the_bincode_layouts_are_still_read() {
         let mut table = LockTable::default();
         apply(&mut table, acquire("a", 7, true), 2);
         let text = |byte| [1, 0, 0, 0, 0, 0, 0, 0, byte].to_vec();
@@ -301,10 +301,13 @@ mod tests {
         let token = number(1_000_001);
         let claim = [7u128.to_le_bytes().to_vec(), text(b'v'), seconds(5)].concat();
         let request = [first_variant.clone(), text(b'a'), claim.clone(), vec![1]];
-        assert_eq!(Typed(acquire("a", 7, true)).encode().unwrap(), request.concat());
+        let decoded = Typed::<Request>::decode(request.concat().into()).unwrap();
+        assert_eq!(decoded.encode(), Typed(acquire("a", 7, true)).encode());
         let queues = [number(1), text(b'a'), number(1), claim, seconds(7), vec![1], token.clone()].concat();
         let snapshot = [first_variant, queues, number(1), token, number(1), seconds(2), seconds(7)];
-        assert_eq!(table.snapshot(), snapshot.concat());
+        let mut restored = LockTable::default();
+        restored.restore(snapshot.concat().into()).unwrap();
+        assert_eq!(restored.snapshot(), table.snapshot());
     }
 
     #[test]

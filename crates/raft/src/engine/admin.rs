@@ -258,11 +258,9 @@ impl Admin {
         context: &Context<'_>,
         call: &Call,
     ) -> Option<Result<Members, AdminError>> {
-        let format_1 = state.log.last() > 0 && state.identity().instance.is_none();
         let follows = state.leader().is_some_and(|leader| leader != state.node());
         let committed = state.log.committed_configuration();
         let timeout = match &call.request {
-            AdminRequest::Members if format_1 => return Some(Ok(context.members(state))),
             AdminRequest::StepDown if follows => return Some(Ok(context.members(state))),
             AdminRequest::StepDown => state.config.election_timeout_max,
             _ if call.sent.is_none() && state.leader().is_none() && context.readiness.is_removed(state) => {
@@ -287,7 +285,6 @@ impl Admin {
         Some(match state.problem() {
             _ if call.sent.is_some() => Err(AdminError::TimedOut),
             Some(problem) => Err(AdminError::Misconfigured(problem)),
-            None if format_1 => Err(AdminError::NotUpgraded),
             None => Err(AdminError::NoLeader),
         })
     }
@@ -396,9 +393,7 @@ pub(super) fn can_report(state: &State) -> bool {
     // A new leader would report peers as unreachable that have had no time to answer.
     let knows_peers = leadership.peers().values().all(|peer| peer.heard.is_some())
         || state.now.since(leadership.elected()) >= state.config.election_timeout_min;
-    knows_peers
-        && leadership.has_committed_in_term(state)
-        && !state.log.committed_configuration().is_format_1()
+    knows_peers && leadership.has_committed_in_term(state)
 }
 
 pub(super) fn answer(state: &mut State, id: u64, result: Result<Members, AdminError>) {

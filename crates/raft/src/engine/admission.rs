@@ -1,59 +1,59 @@
-//! Keeps logs of different origin apart, and detects a disk that has lost acknowledged entries.
+//! Refuses older peers, keeps logs of different origin apart, and detects a disk that has lost acknowledged entries.
 
-use quorate_core::{NodeId, StoreId};
+use quorate_core::NodeId;
 
 use super::Event;
-use super::compat::format_1;
 use super::consensus::{State, bootstrap, is_from_leader};
 use super::repair::Repairs;
-use crate::storage::Standing;
 use crate::types::entry::{EntryId, Index};
-use crate::types::envelope::{Header, LogState};
+use crate::types::envelope::{Contents, Control, Envelope, Header, LogState};
 use crate::types::error::Misconfiguration;
 use crate::types::identity::Identity;
 use crate::types::message::{Message, Payload};
+
+/// Whether the sender speaks this node's protocol, as far as its latest hello tells.
+#[inline]
+pub(super) fn is_supported(state: &mut State, from: NodeId, envelope: &Envelope) -> bool {
+    if let Contents::Control(header, message) = &envelope.0 {
+        if let Control::Hello(hello) = &message.control {
+            let has_format_1_log = header.instance.is_none() && header.log != LogState::Empty;
+            let is_too_old = has_format_1_log || !hello.has_supported_format();
+            state.contacts.set_too_old(from, is_too_old);
+            if is_too_old {
+                state.report_problem(Misconfiguration::PeerTooOld { peer: from });
+            }
+        }
+    }
+    !state.contacts.is_too_old(from)
+}
 
 /// Returns false if a Raft message must be dropped.
 pub(super) fn admit(
     state: &mut State,
     repairs: &Repairs,
     from: NodeId,
-    header: Option<Header>,
+    header: &Header,
     message: &Message,
 ) -> bool {
-    let is_format_1 = header.is_none();
-    let header = header.unwrap_or_default();
-    if !shares_origin(state, repairs, from, message.store, &header) {
-        foreign_message(state, from, &header, is_from_leader(&message.payload));
+    if !shares_origin(state, repairs, header) {
+        foreign_message(state, from, header, is_from_leader(&message.payload));
         return false;
     }
-    state.contacts.heard(from, message.store, is_format_1);
-    bootstrap::note_existing_cluster(state, &header);
-    if is_format_1 {
-        return state.term() > 0 || format_1::screen(state, from, &message.payload);
-    }
+    state.contacts.heard(from, message.store);
+    bootstrap::note_existing_cluster(state, header);
     // A vote for this node's previous disk is not a vote for this one.
     !matches!(message.payload, Payload::VoteReply { .. }) || header.receiver == Some(state.store())
 }
 
 /// Whether the sender's log has the same origin as this node's. An empty log fits any.
-pub(super) fn shares_origin(
-    state: &State,
-    repairs: &Repairs,
-    from: NodeId,
-    store: StoreId,
-    header: &Header,
-) -> bool {
+pub(super) fn shares_origin(state: &State, repairs: &Repairs, header: &Header) -> bool {
     let ours = state.identity().instance;
     let theirs = header.instance;
     // A node that has set its log aside still belongs to its cluster.
     if state.log.last() == 0 && repairs.is_quarantined() {
         return ours.zip(theirs).is_none_or(|(ours, theirs)| ours == theirs);
     }
-    if (ours.is_some() && ours == theirs) || state.log.last() == 0 || header.log == LogState::Empty {
-        return true;
-    }
-    format_1::shares_origin(state, from, store, header)
+    (ours.is_some() && ours == theirs) || state.log.last() == 0 || header.log == LogState::Empty
 }
 
 pub(super) fn foreign_message(state: &mut State, peer: NodeId, header: &Header, from_leader: bool) {
@@ -65,8 +65,8 @@ pub(super) fn foreign_message(state: &mut State, peer: NodeId, header: &Header, 
         return state.fence(Misconfiguration::RecoveryConflict { peer });
     }
     state.report_problem(Misconfiguration::ForeignCluster { peer });
-    // A single initial member whose disk was lost bootstraps again if it hears nothing in time. An
-    // upgraded cluster did not start that way, and may still get late messages from its own past.
+    // A single initial member whose disk was lost bootstraps again if it hears nothing in time. A
+    // cluster that was converted from format 1 did not start that way.
     let configuration = state.configuration();
     let bootstrapped = state.identity().instance.is_some_and(|ours| !ours.is_upgraded())
         && configuration.predecessors.is_empty();
@@ -77,7 +77,7 @@ pub(super) fn foreign_message(state: &mut State, peer: NodeId, header: &Header, 
 
 /// Takes the leader's instance, and checks that this disk still holds what it acknowledged.
 pub(super) fn leader_header_received(state: &mut State, header: &Header) {
-    if header.instance != state.identity().instance && (header.instance.is_some() || state.log.last() == 0) {
+    if header.instance.is_some() {
         state.set_identity(Identity { instance: header.instance, ..state.identity() });
     }
     let EntryId { term, index } = header.acknowledged;
@@ -88,8 +88,7 @@ pub(super) fn leader_header_received(state: &mut State, header: &Header) {
 }
 
 /// The disk may have lost votes too, so it continues as a new store without a vote.
-pub(super) fn rolled_back(state: &mut State, acknowledged: Index) {
-    state.set_standing(Standing::Standby);
+fn rolled_back(state: &mut State, acknowledged: Index) {
     let salt = state.unique();
     state.set_identity(Identity { salt, ..state.identity() });
     state.event(Event::RollbackDetected { acknowledged, last: state.log.last() });

@@ -201,6 +201,7 @@ impl<S: StateMachine> fmt::Debug for Applier<S> {
 #[derive(Debug)]
 pub struct SnapshotView {
     pub(crate) last: EntryId,
-    pub(crate) format_2: bool,
+    /// False while the node replays entries of format 1.
+    pub(crate) is_framed: bool,
     pub(crate) writer: SnapshotWriter,
 }

@@ -1,4 +1,4 @@
-//! A command that is encoded for a cluster whose format and application version may be unknown.
+//! A command that is encoded for a cluster whose application version may be unknown.
 
 use bytes::Bytes;
 use quorate_core::Schema;
@@ -6,16 +6,15 @@ use quorate_core::schema::Dropped;
 
 use super::{Proposal, Status};
 use crate::types::error::ProposeError;
-use crate::types::membership::Revision;
 use crate::types::state_machine::{Command, CommandError, StateMachine};
 
-/// A command for [`EngineInput::Propose`](super::EngineInput::Propose). The engine appends it in the encoding
-/// of the cluster's format, and only if the cluster has the application version that it needs.
+/// A command for [`EngineInput::Propose`](super::EngineInput::Propose). The engine appends it only if the
+/// cluster has the application version that it needs.
 #[derive(Clone, Debug)]
 pub struct EncodedCommand {
     pub(super) bytes: Bytes,
-    /// `None` if the cluster is known to accept `bytes`.
-    pub(super) conditions: Option<Box<Conditions>>,
+    /// The application version that it needs, or zero if the cluster is known to have that.
+    pub(super) required_version: u32,
     /// By how many bytes it exceeds its bincode form, if that matters for the size limit.
     pub(crate) growth: usize,
     pub(crate) priority: Priority,
@@ -35,13 +34,6 @@ impl Priority {
     pub(crate) fn limit(self, max: usize) -> usize {
         if self == Self::Urgent { max.saturating_mul(2) } else { max }
     }
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct Conditions {
-    application: u32,
-    /// What replaces the command before format 2.1.
-    fallback: Option<Result<Bytes, ProposeError>>,
 }
 
 impl EncodedCommand {
@@ -78,45 +70,21 @@ impl EncodedCommand {
         schema: Schema,
         status: impl Fn() -> Status,
     ) -> Result<(Self, Option<S::Command>), ProposeError> {
-        let ((bytes, decoded), fallback) = match command.encode_self_describing() {
-            None => (checked::<S>(command.encode(), source, schema)?, None),
-            Some(encoded) => {
-                let fallback = || {
-                    checked::<S>(command.encode(), source, schema)
-                        .map(|(bytes, _)| bytes)
-                        .map_err(needs_format_2_1)
-                };
-                (checked::<S>(encoded, source, schema)?, (status().format_revision == 0).then(fallback))
-            }
-        };
-        let application = S::required_version(command);
-        let is_conditional =
-            fallback.is_some() || (application > 0 && application > status().application_version);
-        let conditions = is_conditional.then(|| Box::new(Conditions { application, fallback }));
-        Ok((Self { bytes, growth: 0, conditions, priority: Priority::Normal }, decoded))
+        let (bytes, decoded) = checked::<S>(command.encode(), source, schema)?;
+        Ok((Self::requiring(bytes, S::required_version(command), status), decoded))
     }
 
-    /// Takes a command that has one encoding, and needs this application version.
-    #[cfg(all(feature = "driver", feature = "typed"))]
-    pub(crate) fn requiring(bytes: Bytes, application: u32, status: impl Fn() -> Status) -> Self {
-        let is_conditional = application > 0 && application > status().application_version;
-        let conditions = is_conditional.then(|| Box::new(Conditions { application, fallback: None }));
-        Self { bytes, growth: 0, conditions, priority: Priority::Normal }
+    /// Takes an encoded command that needs this application version.
+    pub(crate) fn requiring(bytes: Bytes, version: u32, status: impl Fn() -> Status) -> Self {
+        let is_in_doubt = version > 0 && version > status().application_version;
+        let required_version = if is_in_doubt { version } else { 0 };
+        Self { bytes, growth: 0, required_version, priority: Priority::Normal }
     }
 
     /// Makes the command part of a proposal, such as [`Proposal::Command`].
     #[must_use]
-    pub fn wrap(mut self, proposal: impl Fn(Bytes) -> Proposal) -> Self {
-        if let Some(Conditions { fallback: Some(Ok(bytes)), .. }) = self.conditions.as_deref_mut() {
-            *bytes = proposal(std::mem::take(bytes)).encode();
-        }
+    pub fn wrap(self, proposal: impl Fn(Bytes) -> Proposal) -> Self {
         Self { bytes: proposal(self.bytes).encode(), ..self }
-    }
-
-    /// Whether the log can get no other encoding.
-    #[cfg(feature = "driver")]
-    pub(crate) fn is_final(&self) -> bool {
-        self.conditions.is_none()
     }
 
     /// The size that counts against `command_bytes_max`.
@@ -128,29 +96,7 @@ impl EncodedCommand {
 /// Encodes a proposal that needs no application version.
 impl From<Proposal> for EncodedCommand {
     fn from(proposal: Proposal) -> Self {
-        let conditions = (proposal == Proposal::ResetTime).then(|| {
-            let error = ProposeError::Unsupported("it needs format 2.1; upgrade all nodes");
-            Box::new(Conditions { application: 0, fallback: Some(Err(error)) })
-        });
-        Self { bytes: proposal.encode(), conditions, growth: 0, priority: Priority::Normal }
-    }
-}
-
-impl Conditions {
-    /// What to append in place of `bytes`.
-    pub(super) fn choose(&self, bytes: &Bytes, revision: Option<Revision>) -> Result<Bytes, ProposeError> {
-        let required = self.application;
-        let current = revision.map_or(0, |revision| revision.application);
-        match &self.fallback {
-            _ if required > current => Err(ProposeError::needs_version(required, current)),
-            Some(fallback) if revision.is_none() => fallback.clone(),
-            _ => Ok(bytes.clone()),
-        }
-    }
-
-    /// Whether no later configuration could change the choice.
-    pub(super) fn are_met(&self, revision: Option<Revision>) -> bool {
-        revision.is_some_and(|revision| revision.application >= self.application)
+        Self { bytes: proposal.encode(), required_version: 0, growth: 0, priority: Priority::Normal }
     }
 }
 
@@ -189,11 +135,4 @@ pub(crate) fn decode<S: StateMachine>(
         false => S::Command::decode(bytes.clone()),
     };
     command.map(|command| (command, dropped))
-}
-
-fn needs_format_2_1(CommandError(cause): CommandError) -> ProposeError {
-    ProposeError::Encode(CommandError(format!(
-        "{cause}; until all members are upgraded to format 2.1, avoid deep nesting and serde's skip_serializing_if, \
-         flatten, tag and untagged"
-    )))
 }

@@ -14,7 +14,9 @@ use crate::types::envelope::{Contents, Control, ControlMessage, Envelope, Hello,
 impl Engine {
     /// Handles a peer's message, and sleeps or wakes accordingly.
     pub(super) fn receive(&mut self, from: NodeId, envelope: Envelope) {
-        if !self.parts.repairs.admits(&self.state, from, &envelope) {
+        if !admission::is_supported(&mut self.state, from, &envelope)
+            || !self.parts.repairs.admits(&self.state, from, &envelope)
+        {
             return;
         }
         let is_last_heartbeat = sleep::is_last_heartbeat(&self.state, &envelope);
@@ -25,13 +27,13 @@ impl Engine {
         match envelope.0 {
             _ if from == state.node() => state.refuse(from, "a message from this node to itself"),
             Contents::Raft(header, message) => {
-                if admission::admit(state, &parts.repairs, from, header, &message) {
-                    consensus.receive(state, parts, from, header, message);
+                if admission::admit(state, &parts.repairs, from, &header, &message) {
+                    consensus.receive(state, parts, from, &header, message);
                 }
             }
             Contents::Control(header, message) => {
                 let ControlMessage { term, store, control } = *message;
-                let shares_origin = admission::shares_origin(state, &parts.repairs, from, store, &header);
+                let shares_origin = admission::shares_origin(state, &parts.repairs, &header);
                 self.control_received(&Sender { node: from, term, store, header, shares_origin }, control);
             }
         }
@@ -161,7 +163,7 @@ impl Engine {
         let Self { state, parts, .. } = self;
         let Parts { handshake, admin, versions, clocks, .. } = parts;
         let from = sender.node;
-        let format = hello.format;
+        let has_vocabulary = hello.has_vocabulary();
         let is_reply = hello.is_reply;
         let is_introduction = handshake.hello_received(state, admin, versions, clocks, sender, hello);
         if is_introduction {
@@ -169,7 +171,7 @@ impl Engine {
             parts.readiness.greeted(state, from, has_calls);
         }
         if state.recent_hello(from).is_some() {
-            parts.vocabularies.hello_received(state, from, format, is_reply);
+            parts.vocabularies.hello_received(state, from, has_vocabulary, is_reply);
         }
     }
 }

@@ -52,7 +52,7 @@ pub enum Event {
         first: Index,
     },
     /// A voter answered from a different store, for instance after a disk replacement. Its votes and
-    /// acknowledgements do not count until it is promoted, which needs format 2.
+    /// acknowledgements do not count until it is promoted.
     StoreChanged {
         /// The voter.
         node: NodeId,

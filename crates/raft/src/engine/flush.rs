@@ -1,6 +1,5 @@
 //! The steps that turn the engine's changed state into outputs, in their order.
 
-use super::compat::format_1;
 use super::consensus::leader_transfer::successor;
 use super::consensus::{membership, replication};
 use super::sleep::Wake;
@@ -88,9 +87,6 @@ impl Engine {
     fn reconfigure(&mut self) -> bool {
         let Self { state, consensus, parts } = self;
         let current = state.configuration();
-        if current.is_format_1() {
-            return format_1::upgrade_if_ready(state);
-        }
         // A leader that is losing its vote leaves the rest of the change to its successor (Ongaro's thesis,
         // section 4.2.2).
         if !current.binds(&current.voters, state.node(), state.store()) {
@@ -149,11 +145,14 @@ impl Engine {
         if let Some(error) = parts.readiness.proposal_refusal(state, &parts.repairs, download) {
             parts.proposals.refuse_waiting(state, &error);
         }
-        let is_encoded =
-            parts.proposals.encode(state, |state| parts.handshake.known_revision(state, &parts.versions));
-        let is_prepared = is_encoded && parts.vocabularies.is_introduced(state);
+        // The leader of a converted log first moves it to the current format.
+        let has_current_format = state.log.last() == 0 || state.configuration().revision.is_some();
+        let known_version = |state: &_| parts.handshake.known_version(state, &parts.versions);
+        let is_prepared = has_current_format
+            && parts.proposals.check_versions(state, known_version)
+            && parts.vocabularies.is_introduced(state);
         if !is_prepared {
-            parts.handshake.ask_for_revision(state, &parts.admin, &parts.versions, &parts.clocks);
+            parts.handshake.ask_for_version(state, &parts.admin, &parts.versions, &parts.clocks);
         }
         let may_send = is_prepared
             && !parts.verification.is_starting()

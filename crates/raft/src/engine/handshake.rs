@@ -9,14 +9,12 @@ use super::admin::Admin;
 use super::clocks::Clocks;
 use super::consensus::State;
 use super::consensus::bootstrap;
-use super::versions::{self, Versions};
+use super::versions::Versions;
 use super::{EngineOutput, admission};
-use crate::engine::compat::format_1;
 use crate::types::entry::{Index, Term};
 use crate::types::envelope::{Control, Header, Hello, LogState, Profile};
 use crate::types::error::Misconfiguration;
 use crate::types::identity::Identity;
-use crate::types::membership::Revision;
 
 #[derive(Clone, Debug)]
 pub(super) struct Handshake {
@@ -53,8 +51,8 @@ impl Handshake {
         }
     }
 
-    pub(super) fn deadline(&self, state: &State) -> Option<Time> {
-        is_enabled(state).then_some(self.deadline)
+    pub(super) fn deadline(&self) -> Time {
+        self.deadline
     }
 
     pub(super) fn leader_changed(&mut self, state: &mut State) {
@@ -78,7 +76,7 @@ impl Handshake {
         versions: &Versions,
         clocks: &Clocks,
     ) {
-        if self.deadline(state).is_none_or(|deadline| deadline > state.now) {
+        if self.deadline > state.now {
             return;
         }
         let config = &state.config;
@@ -93,7 +91,7 @@ impl Handshake {
         } else if let Some(leader) = state.leader() {
             // A new process reports its application version until a leader has answered.
             let is_new = current.revision.is_some() && self.leader_version.is_none();
-            peers.retain(|node| *node == leader && (is_new || current.is_format_1()));
+            peers.retain(|node| *node == leader && is_new);
         }
         peers.extend(self.takeover.listed_strangers(state));
         peers.sort_unstable();
@@ -120,9 +118,6 @@ impl Handshake {
         sender: &Sender,
         hello: Hello,
     ) -> bool {
-        if !is_enabled(state) {
-            return false;
-        }
         let from = sender.node;
         let header = &sender.header;
         let related = sender.shares_origin;
@@ -135,14 +130,7 @@ impl Handshake {
         if hello.is_reply {
             state.contacts.address_works(from);
         } else {
-            let reply = own_hello(
-                state,
-                versions,
-                clocks,
-                from,
-                admin.is_adding(from),
-                hello.format >= Hello::FORMAT_2_1,
-            );
+            let reply = own_hello(state, versions, clocks, from, admin.is_adding(from));
             send(state, from, Hello { is_reply: true, ..reply });
         }
         if !related {
@@ -205,7 +193,7 @@ impl Handshake {
         dialled: NodeId,
         found: NodeId,
     ) {
-        if is_enabled(state) && self.takeover.note_stranger(state, dialled, found) {
+        if self.takeover.note_stranger(state, dialled, found) {
             let address = state.contacts.address(dialled).to_owned();
             state.set_address(found, 0, &address);
             greet(state, versions, clocks, found, admin.is_adding(found));
@@ -218,8 +206,8 @@ impl Handshake {
         self.takeover.election_won(state);
     }
 
-    /// The revision that a proposal may rely on, and whether it is known not to be out of date.
-    pub(super) fn known_revision(&self, state: &State, versions: &Versions) -> (Option<Revision>, bool) {
+    /// The application version that a proposal may rely on, and whether it is known not to be out of date.
+    pub(super) fn known_version(&self, state: &State, versions: &Versions) -> (u32, bool) {
         if let Some(leadership) = state.leadership() {
             // The proposal follows the configuration in the log, so it cannot be committed without it.
             let is_starting = versions.is_replaying() || versions.is_trial_pending();
@@ -227,25 +215,25 @@ impl Handshake {
             // that.
             let may_rise = (is_starting && versions.is_ahead_of_cluster(state))
                 || versions.raised_configuration(state).is_some();
-            return (state.configuration().revision, leadership.has_committed_in_term(state) && !may_rise);
+            return (
+                state.configuration().application_version(),
+                leadership.has_committed_in_term(state) && !may_rise,
+            );
         }
         let committed = state.log.committed_configuration();
         let is_informed = |(term, version)| term == state.term() && version <= committed.version;
-        (
-            committed.revision,
-            format_1::is_used_by_leader(state) || self.leader_version.is_some_and(is_informed),
-        )
+        (committed.application_version(), self.leader_version.is_some_and(is_informed))
     }
 
     /// Asks the leader for a hello, which names its configuration.
-    pub(super) fn ask_for_revision(
+    pub(super) fn ask_for_version(
         &mut self,
         state: &mut State,
         admin: &Admin,
         versions: &Versions,
         clocks: &Clocks,
     ) {
-        let is_due = self.next_inquiry <= state.now && is_enabled(state);
+        let is_due = self.next_inquiry <= state.now;
         if let Some(leader) = state.leader().filter(|leader| is_due && *leader != state.node()) {
             self.next_inquiry = state.now + state.config.heartbeat_interval;
             greet(state, versions, clocks, leader, admin.is_adding(leader));
@@ -262,13 +250,8 @@ impl Handshake {
     ) {
         self.poll_profiles(state, versions, clocks);
         self.next_inquiry = state.now;
-        self.ask_for_revision(state, admin, versions, clocks);
+        self.ask_for_version(state, admin, versions, clocks);
     }
-}
-
-/// Hellos exist from format 2 on.
-pub(super) fn is_enabled(state: &State) -> bool {
-    state.config.format_version >= 2 || state.identity().instance.is_some()
 }
 
 /// Greets a node that this one is adding, or has just added.
@@ -295,24 +278,18 @@ pub(super) fn send_profile(
     clocks: &Clocks,
     to: NodeId,
 ) {
-    if state.configuration().revision.is_some() || versions::reads_format_2_1(state, to) {
-        let hello = own_hello(state, versions, clocks, to, admin.is_adding(to), true);
-        state.send_control(to, Control::Hello(Hello { is_reply: true, ..hello }));
-    }
+    let hello = own_hello(state, versions, clocks, to, admin.is_adding(to));
+    state.send_control(to, Control::Hello(Hello { is_reply: true, ..hello }));
 }
 
 /// Whether a leader wants a peer's application version or clock.
 fn needs_profile(state: &State, versions: &Versions, clocks: &Clocks, node: NodeId) -> bool {
-    let is_missing = state.configuration().revision.is_some() && versions.reported(state, node).is_none();
+    let is_missing = versions.reported(state, node).is_none();
     is_missing || versions.is_ahead_of_cluster(state) || clocks.is_in_doubt()
 }
 
 fn greet(state: &mut State, versions: &Versions, clocks: &Clocks, to: NodeId, is_adding: bool) {
-    send(
-        state,
-        to,
-        own_hello(state, versions, clocks, to, is_adding, state.configuration().revision.is_some()),
-    );
+    send(state, to, own_hello(state, versions, clocks, to, is_adding));
 }
 
 fn send(state: &mut State, to: NodeId, hello: Hello) {
@@ -322,17 +299,9 @@ fn send(state: &mut State, to: NodeId, hello: Hello) {
     state.send_control(to, Control::Hello(hello));
 }
 
-fn own_hello(
-    state: &State,
-    versions: &Versions,
-    clocks: &Clocks,
-    to: NodeId,
-    is_adding: bool,
-    format_2_1: bool,
-) -> Hello {
+fn own_hello(state: &State, versions: &Versions, clocks: &Clocks, to: NodeId, is_adding: bool) -> Hello {
     let node = state.node();
     let configuration = state.configuration();
-    let format = versions.ready_format(state);
     let profile = Profile { application: versions.declared(state), wall: clocks.for_hello(state.now) };
     // A peer could not take back an address from an entry that is later overwritten.
     let previous =
@@ -341,7 +310,7 @@ fn own_hello(
     let is_moving = records.is_some_and(|(new, old)| new.address != old.address);
     Hello {
         is_reply: false,
-        format,
+        format: versions.hello_format(),
         version: configuration.version,
         address: if is_moving { String::new() } else { state.contacts.address(node).to_owned() },
         receiver_is_member: state.is_member(to) || is_adding,
@@ -350,14 +319,15 @@ fn own_hello(
         joining: state.identity().joining,
         has_leader: state.leader().is_some(),
         predecessors: configuration.predecessors.clone(),
-        profile: (format_2_1 && format >= Hello::FORMAT_2_1).then_some(profile),
+        profile: Some(profile),
     }
 }
 
 /// Reports that no leader can be elected, if half of the voters have come back with other disks.
 fn check_for_lost_majority(state: &mut State) {
     let current = state.configuration();
-    if state.leader().is_some() || current.is_format_1() {
+    // A configuration without an instance records no stores.
+    if state.leader().is_some() || !current.has_instance() {
         return;
     }
     // A new disk may have copied the log from the last leader. Only a newer configuration can have given

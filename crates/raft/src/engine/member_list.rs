@@ -71,7 +71,7 @@ impl MemberList {
                 peer.damaged_until > state.now || peer.is_absent(state) || self.is_stalled(state, node);
             // A process without a group that may sleep sends no coalesced heartbeats, and so seems down.
             let is_up = state.config.sleep_after.is_none() || sleep.is_up(node);
-            let works = !is_impaired && peer.counts && is_up && leadership.keeps_up(state, peer);
+            let works = !is_impaired && is_up && leadership.keeps_up(state, peer);
             if works { peer.store } else { None }
         };
         self.fault_tolerance = Some(state.configuration().surplus(working_store));
@@ -184,7 +184,7 @@ pub(super) fn report(state: &State, versions: &Versions, stop_checks: &StopCheck
     };
     let mut replicas = BTreeMap::from([(state.node(), own)]);
     if let Some(leadership) = state.leadership() {
-        for (node, peer) in leadership.peers().iter().filter(|(_, peer)| peer.counts) {
+        for (node, peer) in leadership.peers().iter() {
             let Some(store) = peer.store else { continue };
             let lag = peer.is_reachable(state).then(|| state.log.commit().saturating_sub(peer.matched));
             let caught_up = leadership.is_caught_up(state, peer) && !peer.is_absent(state);

@@ -8,8 +8,6 @@ use quorate_core::{NodeId, StoreId};
 use super::admin::{self, Admin};
 use super::clocks::Clocks;
 use super::compat::bincode::Conversion;
-use super::compat::format_1::{self, Rollback};
-use super::consensus::election::VoteRequest;
 use super::consensus::leader_transfer::LeaderTransfer;
 use super::consensus::{Consensus, Hooks, State};
 use super::handshake::{self, Handshake};
@@ -24,8 +22,7 @@ use super::verification::Verification;
 use super::versions::Versions;
 use super::vocabularies::Vocabularies;
 use super::{ReadLevel, admission};
-use crate::storage::Standing;
-use crate::types::entry::{Entry, EntryId, Index};
+use crate::types::entry::{Entry, Index};
 use crate::types::envelope::{Control, Header, StopCheck};
 use crate::types::error::ReadError;
 use crate::types::membership::{Members, Revision};
@@ -61,10 +58,8 @@ pub(super) struct Parts {
     pub(super) repairs: Repairs,
     /// Stops the timers of an idle group.
     pub(super) sleep: Sleep,
-    /// Removes the bincode data of earlier releases.
+    /// Removes stored bincode data.
     pub(super) conversion: Conversion,
-    /// Detects a disk that was rolled back in format 1.
-    rollback: Rollback,
 }
 
 impl Parts {
@@ -84,7 +79,6 @@ impl Parts {
             repairs: Repairs::default(),
             sleep: Sleep::default(),
             conversion: Conversion::default(),
-            rollback: Rollback::default(),
         }
     }
 
@@ -112,8 +106,6 @@ impl Parts {
             repairs,
             sleep,
             conversion,
-            // It describes the old log.
-            rollback: _,
         } = old;
         self.proposals.has_typed_commands = proposals.has_typed_commands;
         self.readiness.is_monitored = readiness.is_monitored;
@@ -172,26 +164,11 @@ impl Hooks for Parts {
         (state.identity().disputed && level != ReadLevel::Administrative).then_some(ReadError::Disputed)
     }
 
-    fn may_count(&self, state: &mut State, from: NodeId, store: StoreId, standing: Standing) -> bool {
-        format_1::counts(state, from, store, standing)
-    }
-
-    fn vote_request(
-        &self,
-        state: &State,
-        candidate: NodeId,
-        store: StoreId,
-        last: EntryId,
-        header: Option<Header>,
-    ) -> VoteRequest {
-        format_1::vote_request(state, candidate, store, last, header)
-    }
-
     fn rebuild_from(&self) -> Option<Index> {
         self.repairs.rebuild_from()
     }
 
-    fn first_revision(&self, state: &State, voters: &BTreeMap<NodeId, StoreId>) -> Option<Revision> {
+    fn first_revision(&self, state: &State, voters: &BTreeMap<NodeId, StoreId>) -> Revision {
         self.versions.first_revision(state, voters.keys().copied())
     }
 
@@ -233,20 +210,10 @@ impl Hooks for Parts {
         admission::leader_header_received(state, header);
     }
 
-    fn heartbeat_received(
-        &mut self,
-        state: &mut State,
-        leader: NodeId,
-        header: Option<Header>,
-        commit: EntryId,
-    ) {
-        if header.is_some() {
-            // The reply to the heartbeat would otherwise make this node look available.
-            if self.stop_checks.may_stop(state) || self.readiness.has_stalled_disk(state) {
-                state.send_control(leader, Control::StopCheck(0, StopCheck::Absent));
-            }
-        } else {
-            self.rollback.check(state, commit);
+    fn heartbeat_received(&mut self, state: &mut State, leader: NodeId) {
+        // The reply to the heartbeat would otherwise make this node look available.
+        if self.stop_checks.may_stop(state) || self.readiness.has_stalled_disk(state) {
+            state.send_control(leader, Control::StopCheck(0, StopCheck::Absent));
         }
     }
 

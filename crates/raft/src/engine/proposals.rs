@@ -18,25 +18,23 @@ use quorate_core::{BootId, NodeId, Time};
 use self::transcoding::{Requests, Stage};
 use self::window::Window;
 use super::clocks::Clocks;
-use super::command::{Conditions, EncodedCommand, Priority};
+use super::command::{EncodedCommand, Priority};
 use super::consensus::applying::Applying;
 use super::consensus::replication::{self, Replication};
 use super::consensus::{Consensus, State};
-use super::stamped::{is_stamped, stamp, unstamp};
+use super::stamped::stamp;
 use super::transcoder::Transcoder;
 use super::vocabularies::{Author, Oldest, Vocabularies, mark_as_newer};
 use super::{Committed, Output, ProposalId};
-use crate::engine::compat::format_1;
 use crate::types::entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Term};
 use crate::types::envelope::{Control, Envelope, Program, Transcoded, Transcoding, Unfit};
 use crate::types::error::ProposeError;
-use crate::types::membership::Revision;
 use crate::types::message::Payload;
 
 /// The pending proposals, by stage.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Proposals {
-    /// Whether the commands are `Typed`, and so have both a bincode and a self-describing encoding.
+    /// Whether the commands are `Typed`, whose size limit applies without their names.
     pub(super) has_typed_commands: bool,
     /// Not yet in the window, oldest first.
     held: VecDeque<Held>,
@@ -45,8 +43,8 @@ pub(super) struct Proposals {
     window: Window,
     /// Neither appended nor forwarded yet.
     waiting: VecDeque<Waiting>,
-    /// The conditions of waiting proposals. None is handed over before these are decided.
-    undecided: BTreeMap<ProposalId, Box<Conditions>>,
+    /// The application versions that waiting proposals need. None is handed over before these are checked.
+    undecided: BTreeMap<ProposalId, u32>,
     /// Has older members transcode the waiting proposals.
     requests: Requests,
     /// Sent to the leader, by sequence number. Their indexes are not known yet.
@@ -100,7 +98,7 @@ impl Call {
 struct Held {
     call: Call,
     command: Bytes,
-    conditions: Option<Box<Conditions>>,
+    required_version: u32,
 }
 
 #[derive(Clone, Debug)]
@@ -194,7 +192,7 @@ impl Proposals {
         command: EncodedCommand,
     ) {
         let counted = command.len();
-        let EncodedCommand { bytes: mut command, conditions, priority, .. } = command;
+        let EncodedCommand { bytes: mut command, required_version, priority, .. } = command;
         if vocabularies.uncommitted_version(state).is_some() {
             command = mark_as_newer(command);
         }
@@ -204,9 +202,8 @@ impl Proposals {
                 .outbox
                 .push(Output::ProposalFailed { id, error: ProposeError::TooLarge { len: counted, max } });
         }
-        // The stored size of a command with conditions is checked once its encoding is chosen.
         let max = self.entry_bytes_max(state);
-        if conditions.is_none() && command.len() > max {
+        if command.len() > max {
             let error = ProposeError::TooLarge { len: command.len(), max };
             return state.outbox.push(Output::ProposalFailed { id, error });
         }
@@ -224,7 +221,7 @@ impl Proposals {
         let deadline = state.now + state.config.proposal_timeout;
         self.count += 1;
         let call = Call { id, number: 0, deadline, priority, cost: 0 };
-        let proposal = Held { call, command, conditions };
+        let proposal = Held { call, command, required_version };
         if priority == Priority::Urgent || (self.held.is_empty() && self.window.has_room(state)) {
             self.enter_window(proposal);
         } else {
@@ -236,9 +233,9 @@ impl Proposals {
     }
 
     #[inline]
-    fn enter_window(&mut self, Held { mut call, command, conditions }: Held) {
-        if let Some(conditions) = conditions {
-            self.undecided.insert(call.id, conditions);
+    fn enter_window(&mut self, Held { mut call, command, required_version }: Held) {
+        if required_version > 0 {
+            self.undecided.insert(call.id, required_version);
         }
         self.proposed += 1;
         call.number = self.proposed;
@@ -280,21 +277,29 @@ impl Proposals {
         }
     }
 
-    /// Gives each waiting proposal the encoding that the cluster accepts, or fails it. Returns false if that
-    /// needs a more recent revision than the known one.
-    pub(super) fn encode(
+    /// Fails the waiting proposals that need a newer application version than the cluster has. Returns false
+    /// if the known version is too old to decide that.
+    pub(super) fn check_versions(
         &mut self,
         state: &mut State,
-        known_revision: impl FnOnce(&State) -> (Option<Revision>, bool),
+        known_version: impl FnOnce(&State) -> (u32, bool),
     ) -> bool {
-        if !self.undecided.is_empty() {
-            let (revision, is_current) = known_revision(state);
-            if !is_current && !self.undecided.values().all(|conditions| conditions.are_met(revision)) {
-                return false;
-            }
-            self.decide_conditions(state, revision);
+        if self.undecided.is_empty() {
+            return true;
         }
-        self.unstamp_for_format_1(state);
+        let (current, is_up_to_date) = known_version(state);
+        if !is_up_to_date && self.undecided.values().any(|required| *required > current) {
+            return false;
+        }
+        for _ in 0..self.waiting.len() {
+            let Some(waiting) = self.next_waiting() else { break };
+            match self.undecided.remove(&waiting.call.id) {
+                Some(required) if required > current => {
+                    self.fail(state, waiting.call, ProposeError::needs_version(required, current));
+                }
+                _ => self.requeue(waiting),
+            }
+        }
         true
     }
 
@@ -303,42 +308,6 @@ impl Proposals {
         if self.forwarded.is_empty() && self.draining {
             self.draining = false;
             state.send_control(leader, Control::Drained);
-        }
-    }
-
-    fn decide_conditions(&mut self, state: &mut State, revision: Option<Revision>) {
-        let max = self.entry_bytes_max(state);
-        for _ in 0..self.waiting.len() {
-            let Some(Waiting { call, command, stage }) = self.next_waiting() else { break };
-            let chosen = match self.undecided.remove(&call.id) {
-                Some(conditions) => conditions.choose(&command, revision),
-                None => Ok(command),
-            };
-            match chosen {
-                Ok(command) if command.len() > max => {
-                    self.fail(state, call, ProposeError::TooLarge { len: command.len(), max });
-                }
-                Ok(command) => self.requeue(Waiting { call, command, stage }),
-                Err(error) => self.fail(state, call, error),
-            }
-        }
-    }
-
-    /// Format 1 has no stamped entries. Commands go without their stamp, and session requests fail.
-    fn unstamp_for_format_1(&mut self, state: &mut State) {
-        let waiting = &self.waiting;
-        if !format_1::is_used_by_leader(state) || !waiting.iter().any(|next| is_stamped(&next.command)) {
-            return;
-        }
-        for _ in 0..waiting.len() {
-            let Some(Waiting { call, command, stage }) = self.next_waiting() else { break };
-            let plain = if is_stamped(&command) { unstamp(command) } else { Some(command) };
-            match plain {
-                Some(command) => self.requeue(Waiting { call, command, stage }),
-                None => {
-                    self.fail(state, call, ProposeError::Unsupported("it needs format 2; upgrade all nodes"))
-                }
-            }
         }
     }
 
@@ -645,7 +614,7 @@ impl Proposals {
         self.paused = None;
         self.draining = false;
         self.requests.reset();
-        // The next leader may run release 0.1.4, which refuses a forward that names a transcoder.
+        // The next leader may reach other members, so it decides again who must transcode.
         for waiting in &mut self.waiting {
             waiting.stage = Stage::Proposed;
         }
@@ -777,9 +746,7 @@ impl Proposals {
     ) -> Option<Index> {
         let max = self.entry_bytes_max(state);
         let too_large = commands.iter().any(|command| command.len() > max);
-        let unsupported =
-            format_1::is_used_by_leader(state) && commands.iter().any(|command| is_stamped(command));
-        if !state.is_member(from) || too_large || unsupported || commands.is_empty() {
+        if !state.is_member(from) || too_large || commands.is_empty() {
             return None;
         }
         let last = state.log.last();
@@ -795,10 +762,9 @@ impl Proposals {
         Some(last + 1)
     }
 
-    /// The largest stored command. One that fitted in bincode may be larger with names.
+    /// The largest stored command. A typed one may be larger than the limit with its names.
     fn entry_bytes_max(&self, state: &State) -> usize {
-        let has_names = self.has_typed_commands && state.configuration().revision.is_some();
-        let factor = if has_names { 8 } else { 1 };
+        let factor = if self.has_typed_commands { 8 } else { 1 };
         state.config.command_bytes_max.saturating_mul(factor).min(state.config.entry_bytes_max)
     }
 

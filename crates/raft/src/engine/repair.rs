@@ -322,10 +322,6 @@ impl Engine {
             }
             self.extend_log(wanted);
         } else if let Some(leader) = state.leader() {
-            // Format 1 has no messages for repairs.
-            if state.identity().instance.is_none() {
-                return;
-            }
             if is_healing {
                 state.send_control(leader, Control::Repair(Repair::LogDamaged(state.boot)));
             }
@@ -403,7 +399,6 @@ impl Engine {
             }
             (Repair::Extend(index), None) => self.extend_log(index),
             (Repair::Contradicted(index), None) if from_leader => self.contradicted(index),
-            (Repair::Disputed, None) if from_leader => self.parts.verification.dispute_reported(state),
             _ => {}
         }
     }

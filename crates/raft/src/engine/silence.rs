@@ -25,10 +25,6 @@ impl Engine {
     pub(crate) fn silent_majority(&self) -> Option<Silence> {
         let state = &self.state;
         let current = state.configuration();
-        // Format 1 has no hellos.
-        if current.is_format_1() {
-            return None;
-        }
         let is_silent = |node: &NodeId| *node != state.node() && state.recent_hello(*node).is_none();
         // A joint configuration needs both majorities.
         [&current.voters, &current.outgoing].into_iter().find_map(|voters| {

@@ -81,7 +81,6 @@ impl Sleep {
             _ => None,
         };
         let sleeps = self.is_idle(state)
-            && !state.configuration().is_format_1()
             && leadership.peers().iter().all(is_done)
             && state.configuration().has_quorum(store_if_up);
         self.since = sleeps.then_some(state.now);

@@ -1,4 +1,4 @@
-//! Stamped entries: commands with the leader's time, and session requests. They exist in format 2 only.
+//! Stamped entries: commands with the leader's time, and session requests.
 //!
 //! One is stored as a command that starts with a magic prefix, the leader's wall clock and monotonic clock in
 //! nanoseconds (u64 each), and a kind (u8). A user's command that starts with the prefix is always stamped,
@@ -44,8 +44,7 @@ pub enum Proposal {
     },
     /// Closes a session.
     CloseSession(SessionId),
-    /// Sets the replicated wall clock to the leader's, even if that is earlier. It needs format 2.1, so
-    /// propose it as an [`EncodedCommand`](super::EncodedCommand).
+    /// Sets the replicated wall clock to the leader's, even if that is earlier.
     ResetTime,
 }
 
@@ -152,7 +151,7 @@ pub(super) fn with_application_command(proposal: &Bytes, command: &[u8]) -> Byte
 
 /// On a leader: fills in the clocks of a stamped command.
 pub(super) fn stamp(state: &State, clocks: &Clocks, command: Bytes) -> Bytes {
-    if !is_stamped(&command) || state.configuration().is_format_1() {
+    if !is_stamped(&command) {
         return command;
     }
     let Stamp { wall, monotonic } = clocks.read(state);
@@ -161,14 +160,6 @@ pub(super) fn stamp(state: &State, clocks: &Clocks, command: Bytes) -> Bytes {
     fields.put_u64_le(wall);
     fields.put_u64_le(monotonic);
     command.freeze()
-}
-
-/// The plain command inside a stamped one. `None` if format 1 cannot express it.
-pub(super) fn unstamp(command: Bytes) -> Option<Bytes> {
-    match Proposal::decode(command) {
-        Ok((_, Proposal::Stamped(command))) if !is_stamped(&command) => Some(command),
-        _ => None,
-    }
 }
 
 /// What replaces a command that must not be applied. One of a session closes that session, so that a retry

@@ -24,7 +24,7 @@ impl Engine {
     /// # Errors
     ///
     /// [`StartError::Config`] for an invalid config or inconsistent state, and [`StartError::Misconfigured`]
-    /// for state that belongs to another node or to a fenced cluster.
+    /// for state that belongs to another node or to a fenced cluster, or that is in format 1.
     pub fn new(
         config: Config,
         recovered: Recovered,
@@ -32,14 +32,14 @@ impl Engine {
         seed: u64,
         now: Time,
     ) -> Result<Self, StartError> {
-        let is_owner = Identity::check_owner(&recovered, config.node)?;
+        Identity::check_owner(&recovered, config.node)?;
+        if format_1::is_format_1(&recovered) {
+            return Err(Misconfiguration::Format1.into());
+        }
         let is_empty = recovered.latest_membership().is_none();
         config.check().map_err(ConfigError::from)?;
         let has_log = recovered.last > 0;
         let mut state = State::new(config, recovered, boot, seed, now)?;
-        if state.config.format_version == 1 {
-            format_1::form_cluster(&mut state);
-        }
         let consensus = Consensus::new(&mut state);
         let mut parts = Parts::new(&state, has_log);
         if state.identity().disputed {
@@ -54,10 +54,10 @@ impl Engine {
         if is_empty && state.identity().restored {
             return Err(Misconfiguration::RestoreInterrupted.into());
         }
-        if is_owner && Identity::read(state.hard()).is_none() {
+        if Identity::read(state.hard()).is_none() {
             let mut identity = state.identity();
             // A storage may come back empty under its old ID, so an empty one always becomes a new store.
-            if is_empty && state.config.format_version >= 2 {
+            if is_empty {
                 identity.salt = state.unique();
             }
             state.write_identity(identity);

@@ -31,9 +31,10 @@ pub struct Status {
     pub snapshot: EntryId,
     /// Whether a configuration known to be committed gives this node's disk a vote.
     pub voter: bool,
-    /// The format of this node's stored state: 2 once it has joined a format 2 cluster, otherwise 1.
+    /// The format of this node's stored state: 2 once it has joined a cluster. An empty storage has 1.
     pub format_version: u8,
-    /// The revision of format 2 that the node knows to be committed: 1 for format 2.1, otherwise 0.
+    /// The revision of format 2 that the node knows to be committed: 1 for format 2.1. It is 0 until
+    /// the node knows a committed entry, and briefly after the first start on older data.
     pub format_revision: u8,
     /// The [application version](crate::StateMachine::application_version) that the node knows to be
     /// committed. All members have at least this one.

@@ -278,7 +278,6 @@ fn result_by_role(state: &State) -> Option<Result<(), String>> {
     let reason = match votes {
         false if is_changing => "this node is in an unfinished membership change",
         false => return Some(Ok(())),
-        true if current.is_format_1() => "the cluster uses format 1, in which the voters cannot be asked",
         true if !current.is_joint() && !current.has_quorum(other) => {
             "the other voters are too few for a majority; add one"
         }

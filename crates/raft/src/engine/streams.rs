@@ -25,7 +25,7 @@ use crate::types::state_machine::Unencodable;
 /// Writes, sends, receives and removes a node's snapshots, for a driver. Get it from
 /// [`Engine::attach`](crate::engine::Engine::attach). Clones share their state.
 ///
-/// Without [`Storage::snapshot_files`], and in format 1, a snapshot is one value in memory. The methods
+/// Without [`Storage::snapshot_files`], a snapshot is one value in memory. The methods
 /// block.
 #[derive(Clone)]
 pub struct Snapshots {
@@ -130,7 +130,7 @@ impl Snapshots {
 
     fn files_for(&self, view: &SnapshotView) -> Option<&Arc<Files>> {
         let is_small = view.writer.serialized().is_some_and(|bytes| bytes.len() <= self.part_bytes);
-        if view.format_2 && !is_small { self.files.as_ref() } else { None }
+        if view.is_framed && !is_small { self.files.as_ref() } else { None }
     }
 
     /// Opens the snapshot for [`Output::Restore`](crate::engine::Output::Restore). Call it in order with the writes.

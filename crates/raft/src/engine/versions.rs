@@ -1,5 +1,5 @@
-//! Format 2.1 and application versions. Members report both in their hellos, and the leader commits what all
-//! support.
+//! Application versions. Members report theirs in their hellos, and the leader commits what all support. It
+//! also moves a log of format 2.0, which has no versions, to format 2.1.
 
 mod trial;
 
@@ -50,18 +50,9 @@ impl Versions {
         self.replaying.is_some()
     }
 
-    /// The highest format that this node is ready to use, for its hellos.
-    pub(super) fn ready_format(&self, state: &State) -> u8 {
-        let wants = self.application_version.is_some()
-            && state.config.format_revision >= 1
-            && state.config.format_version >= 2;
-        if !wants && state.configuration().revision.is_none() {
-            2
-        } else if self.has_vocabulary {
-            Hello::FORMAT_TRANSCODING
-        } else {
-            Hello::FORMAT_2_1
-        }
+    /// The format that this node's hellos name.
+    pub(super) fn hello_format(&self) -> u8 {
+        if self.has_vocabulary { Hello::WITH_VOCABULARY } else { Hello::WITHOUT_VOCABULARY }
     }
 
     /// The application version that this node reports. A program that cannot read or migrate the node's data
@@ -93,15 +84,9 @@ impl Versions {
     }
 
     /// The revision of a cluster that these nodes form.
-    pub(super) fn first_revision(
-        &self,
-        state: &State,
-        mut nodes: impl Iterator<Item = NodeId> + Clone,
-    ) -> Option<Revision> {
-        let is_ready = |node| node == state.node() || reads_format_2_1(state, node);
-        let application = nodes.clone().map(|node| self.reported(state, node).unwrap_or(0)).min()?;
-        (self.ready_format(state) >= Hello::FORMAT_2_1 && nodes.all(is_ready))
-            .then_some(Revision { since: 0, application })
+    pub(super) fn first_revision(&self, state: &State, nodes: impl Iterator<Item = NodeId>) -> Revision {
+        let application = nodes.map(|node| self.reported(state, node).unwrap_or(0)).min().unwrap_or(0);
+        Revision { since: 0, application }
     }
 
     /// Whether this node supports more than the cluster has.
@@ -109,7 +94,7 @@ impl Versions {
         let current = state.configuration();
         match current.revision {
             Some(revision) => self.application_version > Some(revision.application),
-            None => self.ready_format(state) >= Hello::FORMAT_2_1 && !current.is_format_1(),
+            None => current.has_instance(),
         }
     }
 
@@ -135,13 +120,14 @@ impl Versions {
         }
         let is_held = state.config.manual_version_commit || is_regrowing(state);
         let allowed = if is_held { self.state_version } else { u32::MAX };
-        let application = self.supported(state)?.min(allowed);
-        let since = match current.revision {
-            Some(revision) if revision.application >= application => return None,
-            Some(revision) => revision.since,
-            None => state.log.last() + 1,
+        let supported = self.supported(state).map(|version| version.min(allowed));
+        let Some(revision) = current.revision else {
+            // Proposals wait for format 2.1, so a member that is down must not hold it up.
+            let first = Revision { since: state.log.last() + 1, application: supported.unwrap_or(0) };
+            return Some(with_revision(current, first));
         };
-        let next = with_revision(current, Revision { since, application });
+        let application = supported.filter(|version| *version > revision.application)?;
+        let next = with_revision(current, Revision { application, ..revision });
         (next.stored_bytes_max() <= state.config.configuration_bytes_max).then_some(next)
     }
 
@@ -186,12 +172,6 @@ fn is_regrowing(state: &State) -> bool {
     let current = state.configuration();
     let size = state.config.seed.as_ref().map_or(0, |seed| seed.size);
     !current.predecessors.is_empty() && current.members.len() < size
-}
-
-/// Whether a peer's latest hello said that it reads format 2.1.
-pub(super) fn reads_format_2_1(state: &State, node: NodeId) -> bool {
-    let hello = state.contacts.get(node).and_then(|contact| contact.hello.as_ref());
-    hello.is_some_and(|(_, hello)| hello.format >= Hello::FORMAT_2_1)
 }
 
 fn with_revision(current: &Configuration, revision: Revision) -> Configuration {

@@ -1,8 +1,8 @@
 //! Keeps a command out of the log if a member could not decode it, because that member would have to stop.
 //!
 //! Members send each other a [`Vocabulary`]: the fields and variants of their command type. While those
-//! differ, as during a rolling upgrade, the leader compares each command with them. A member of an earlier
-//! release sends none, and is not checked.
+//! differ, as during a rolling upgrade, the leader compares each command with them. A member whose commands
+//! have no names may send none, and is then not checked.
 //!
 //! Names cannot tell whether a program reads a command. So a vocabulary also has the program's version, from
 //! which the leader finds the members that [transcode](super::transcoder) a newer node's commands. The
@@ -17,7 +17,7 @@ use quorate_core::{BootId, NodeId, Time};
 
 use super::consensus::State;
 use super::stamped;
-use crate::types::envelope::{Control, Hello, Program, Unfit};
+use crate::types::envelope::{Control, Program, Unfit};
 
 /// A vocabulary with its encoding.
 #[derive(Debug)]
@@ -93,9 +93,15 @@ impl Vocabularies {
     }
 
     /// An exchange of vocabularies follows each exchange of hellos.
-    pub(super) fn hello_received(&mut self, state: &mut State, from: NodeId, format: u8, is_reply: bool) {
-        if format < Hello::FORMAT_VOCABULARY {
-            // The peer may have gone back to an earlier release.
+    pub(super) fn hello_received(
+        &mut self,
+        state: &mut State,
+        from: NodeId,
+        has_vocabulary: bool,
+        is_reply: bool,
+    ) {
+        if !has_vocabulary {
+            // The peer may have restarted with another program.
             self.peers.remove(&from);
             self.compare();
         } else if is_reply {
@@ -151,8 +157,7 @@ impl Vocabularies {
         transcoder: Option<Program>,
     ) -> Oldest {
         let Some(own) = &self.own else { return Oldest::None };
-        // A sender of release 0.1.4 could not take its commands back. One that is no member is refused
-        // anyway.
+        // A sender that is no member is refused anyway.
         if transcodes(state, from) != Some(true) || !state.is_member(from) {
             return Oldest::None;
         }
@@ -181,7 +186,7 @@ impl Vocabularies {
     /// they apply commands too.
     #[cold]
     pub(super) fn oldest(&mut self, state: &mut State, version: u32) -> Oldest {
-        // Without a revision the cluster has no versions, and its commands have no names.
+        // Without a revision the cluster has no versions.
         let (Some(own), Some(revision)) = (&self.own, state.configuration().revision) else {
             return Oldest::None;
         };
@@ -224,12 +229,12 @@ impl Vocabularies {
         if !has_names(&own.vocabulary) && self.uncommitted_version(state).is_none() {
             return true;
         }
-        if self.peers.contains_key(&leader) || state.configuration().revision.is_none() {
+        if self.peers.contains_key(&leader) {
             // This node sends its own vocabulary before it receives the leader's, or in reply.
             return true;
         }
         let hello = state.contacts.get(leader).and_then(|contact| contact.hello.as_ref());
-        hello.is_some_and(|(_, hello)| hello.format < Hello::FORMAT_VOCABULARY)
+        hello.is_some_and(|(_, hello)| !hello.has_vocabulary())
     }
 
     /// On a leader: why the command must not enter the log, if a member lacks one of its names.
@@ -321,7 +326,7 @@ fn reaches_quorum(state: &State) -> bool {
 /// Whether a peer takes part in transcoding. `None` until it has sent a hello.
 fn transcodes(state: &State, node: NodeId) -> Option<bool> {
     let (_, hello) = state.contacts.get(node)?.hello.as_ref()?;
-    Some(hello.format >= Hello::FORMAT_TRANSCODING)
+    Some(hello.has_vocabulary())
 }
 
 /// A member that is down may come back with any program, so it holds no command back. A new leader has yet to
@@ -374,7 +379,7 @@ fn aliases<'a>(shapes: &'a [Shape], field: &'a str) -> impl Iterator<Item = &'a 
     })
 }
 
-/// Marks a proposal of a program whose version is not committed, so that an older member of release 0.1.5
+/// Marks a proposal of a program whose version is not committed, so that a member with an older program
 /// ignores its unset fields.
 #[cold]
 pub(super) fn mark_as_newer(entry: Bytes) -> Bytes {

@@ -205,7 +205,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     ///
-    /// [`ProposeError`]. Retrying is safe. [`ProposeError::Unsupported`] before format 2.1.
+    /// [`ProposeError`]. Retrying is safe.
     pub async fn reset_time(&self) -> Result<(), ProposeError> {
         self.any.propose_without_command(Proposal::ResetTime).await
     }

@@ -156,7 +156,7 @@ impl Host for RaftHost {
         match output {
             EngineOutput::Raft(output) => self.raft_output(output, cx),
             EngineOutput::Send { to, envelope } => {
-                if let Err(unsent) = self.links.send_envelope(to, envelope) {
+                if let Err(unsent) = self.links.send(to, envelope) {
                     cx.handle(EngineInput::Unsent(*unsent));
                 }
             }

@@ -6,7 +6,6 @@ mod heartbeats;
 mod memory;
 mod strangers;
 mod transport;
-mod tunnel;
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,9 +17,9 @@ use quorate_driver::network::Network;
 use crate::engine::{Engine, EngineInput};
 use crate::types::config::Config;
 use crate::types::entry::Entry;
-use crate::types::envelope::Envelope;
+pub use crate::types::envelope::Envelope;
 use crate::types::error::StartError;
-use crate::types::message::{Message, Payload};
+use crate::types::message::Payload;
 
 pub use memory::{MemoryHub, MemoryLinks};
 pub use transport::{RAFT_PROTOCOL, TransportGroups, TransportLinks};
@@ -28,8 +27,7 @@ pub use transport::{RAFT_PROTOCOL, TransportGroups, TransportLinks};
 /// The network interface that carries Raft messages between nodes.
 ///
 /// [`TransportLinks`] implements it over a `Transport`. Implement it to skip encoding, as [`MemoryLinks`]
-/// does, or to filter messages in a test. The three required methods carry the whole protocol. Override
-/// [`send_envelope`](Links::send_envelope) to save a copy, or to see what each message holds.
+/// does, or to filter messages in a test. Between processes, send the bytes of [`Envelope::encode`].
 ///
 /// A delivered message must be unchanged, reach the right node and name its true sender. Messages may be
 /// lost, delayed, duplicated or reordered. However, a proposal's outcome can become unknown if an append
@@ -54,8 +52,7 @@ pub use transport::{RAFT_PROTOCOL, TransportGroups, TransportLinks};
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// use std::sync::Arc;
 /// use quorate_raft::error::StartError;
-/// use quorate_raft::links::{Inbox, Links, MemoryLinks};
-/// use quorate_raft::wire::Message;
+/// use quorate_raft::links::{Envelope, Inbox, Links, MemoryLinks};
 /// use quorate_raft::NodeId;
 /// # use quorate_raft::config::Draws;
 /// # use quorate_raft::links::MemoryHub;
@@ -67,8 +64,8 @@ pub use transport::{RAFT_PROTOCOL, TransportGroups, TransportLinks};
 ///
 /// impl Links for Filter {
 ///     fn start(&self, inbox: Inbox) -> Result<(), StartError> { self.0.start(inbox) }
-///     fn send(&self, to: NodeId, message: Message) {
-///         if to != NodeId::new(3) { self.0.send(to, message) }
+///     fn send(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>> {
+///         if to == NodeId::new(3) { Ok(()) } else { self.0.send(to, envelope) }
 ///     }
 ///     fn stop(&self) { self.0.stop() }
 /// }
@@ -89,9 +86,12 @@ pub trait Links: Send + Sync + 'static {
     /// [`StartError::Transport`] if delivery cannot start.
     fn start(&self, inbox: Inbox) -> Result<(), StartError>;
 
-    /// Sends a message without blocking, for [`Inbox::deliver`] on the peer, or drops it. Its contents are
-    /// opaque, because it usually carries a packed [`Envelope`].
-    fn send(&self, to: NodeId, message: Message);
+    /// Sends a message without blocking, for [`Inbox::deliver`] on the peer, or drops it.
+    ///
+    /// # Errors
+    ///
+    /// Returns the message only if it certainly was not sent, for instance because a queue is full.
+    fn send(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>>;
 
     /// Stops delivery. Called once, when the node stops.
     fn stop(&self);
@@ -100,19 +100,6 @@ pub trait Links: Send + Sync + 'static {
     /// fit.
     fn message_bytes_max(&self) -> usize {
         usize::MAX
-    }
-
-    /// Sends an envelope without blocking, for [`Inbox::deliver_envelope`] on the peer.
-    ///
-    /// The default calls [`send`](Links::send), packing the envelope into a message that
-    /// [`Inbox::deliver`] unpacks.
-    ///
-    /// # Errors
-    ///
-    /// Returns the envelope only if it certainly was not sent, for instance because a queue is full.
-    fn send_envelope(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>> {
-        self.send(to, tunnel::pack(envelope));
-        Ok(())
     }
 
     /// Learns where a peer listens. The default does nothing.
@@ -198,17 +185,8 @@ impl Inbox {
     /// # Errors
     ///
     /// [`InboxError`] if the message was dropped.
-    pub fn deliver(&self, from: NodeId, message: Message) -> Result<(), InboxError> {
-        self.deliver_envelope(from, message.into())
-    }
-
-    /// Delivers an envelope without blocking.
-    ///
-    /// # Errors
-    ///
-    /// [`InboxError`] if the envelope was dropped.
-    pub fn deliver_envelope(&self, from: NodeId, envelope: Envelope) -> Result<(), InboxError> {
-        self.0.deliver(from, tunnel::unpack(envelope))
+    pub fn deliver(&self, from: NodeId, envelope: Envelope) -> Result<(), InboxError> {
+        self.0.deliver(from, envelope)
     }
 }
 

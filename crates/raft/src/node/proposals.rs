@@ -130,14 +130,14 @@ pub(crate) fn prepare<S: StateMachine>(
     let (mut encoded, decoded) = EncodedCommand::with_status::<S>(&command, source, node.schema, || *status)?;
     let is_typed = S::Command::IS_BINCODE.is_some();
     if is_typed && encoded.len() > node.command_bytes_max / 2 {
-        if let Ok(bincode) = command.encode() {
-            encoded.growth = encoded.len().saturating_sub(bincode.len());
+        if let Some(len) = command.len_without_names() {
+            encoded.growth = encoded.len().saturating_sub(len);
         }
     }
     // The decoded command saves this node decoding it again. A type that is not `Typed` may keep the buffer
     // that it was decoded from. While older members may transcode the command, this node must apply what the
     // log has.
-    let is_logged_as_is = is_typed && encoded.is_final() && node.exact_version <= status.application_version;
+    let is_logged_as_is = is_typed && node.exact_version <= status.application_version;
     let decoded = if is_logged_as_is { decoded } else { None };
     Ok(Prepared { command: encoded, slot: Slot::new::<S::Command, S::Response>(decoded) })
 }

@@ -69,13 +69,11 @@ impl AnyNode {
     }
 
     fn propose_tick(&self) -> Applied {
-        // Closing a session that does not exist changes only the clocks, and each release of format 2 can
-        // apply it.
+        // Closing a session that does not exist changes only the clocks.
         let pending = self.enqueue(Proposal::CloseSession(SessionId::from(0)).into(), None);
         let applied = async move {
             match super::proposals::answer(pending).await {
-                // Format 1 has no stamps.
-                Ok(_) | Err(ProposeError::Unsupported(_)) => Ok(()),
+                Ok(_) => Ok(()),
                 Err(ProposeError::Overloaded(_)) => Err(ReadError::Overloaded),
                 Err(ProposeError::Quarantined) => Err(ReadError::Quarantined),
                 Err(ProposeError::Disputed) => Err(ReadError::Disputed),

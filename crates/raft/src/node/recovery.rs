@@ -1,4 +1,4 @@
-//! Backups and disaster recovery.
+//! Backups, disaster recovery and the conversion of format 1.
 //!
 //! A restore or a forced recovery starts a new cluster instance with one voter, which fences off the old one.
 //! See the [procedures](crate::manual::operations#back-up-and-restore). The `quorate-admin` program runs both
@@ -26,6 +26,7 @@ pub use self::skip::skip_command;
 pub(crate) use self::spool::spool;
 pub use self::stream::BackupError;
 pub(crate) use self::stream::{write_backup, write_file, write_named_file};
+pub use crate::engine::compat::format_1::{Conversion, ConvertError, convert_format_1};
 use crate::storage::{HardState, Recovered, Storage, StorageError, Write};
 use crate::types::entry::{Entry, EntryId, EntryPayload, Index, Membership};
 use crate::types::error::Misconfiguration;
@@ -105,14 +106,8 @@ fn restart_alone(
             "a named ID that the storage does not have yet",
         )?;
     }
-    let term = recovered.terms.last().map_or(recovered.before_first.term, |run| run.term);
-    let logged = EntryId::new(term, recovered.last);
-    // A crash may have come between installing a snapshot and dropping the log that it replaces.
-    let restart_after = recovered.snapshot.as_ref().map(|meta| meta.last).filter(|covered| {
-        let run = recovered.terms.iter().rfind(|run| run.first <= covered.index);
-        covered.index > logged.index || run.is_some_and(|run| run.term != covered.term)
-    });
-    let last = restart_after.unwrap_or(logged);
+    let restart_after = recovered.snapshot_beyond_log();
+    let last = restart_after.unwrap_or(recovered.last_logged());
     let id = EntryId::new(recovered.hard_state.term + 1, last.index + 1);
 
     // A node that is still catching up belongs to a newer instance than its last configuration names.

@@ -54,7 +54,7 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     ///
-    /// [`ProposeError`]. Retrying is safe. [`ProposeError::Unsupported`] in format 1, or without a
+    /// [`ProposeError`]. Retrying is safe. [`ProposeError::Unsupported`] without a
     /// [`response_codec`](StateMachine::response_codec).
     pub async fn open_session(&self) -> Result<SessionId, ProposeError> {
         self.any.open_session(0).await

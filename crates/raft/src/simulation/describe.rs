@@ -4,14 +4,13 @@ use quorate_transport::Incoming;
 
 use crate::client::{self, CLIENT_PROTOCOL, FEED_PROTOCOL};
 use crate::node::links::RAFT_PROTOCOL;
-use crate::types::envelope::{Contents, Control};
+use crate::types::envelope::{Contents, Control, Envelope};
 use crate::types::message::Payload;
-use crate::types::wire;
 
 /// Describes a message or call in one line. `None` if it is not one of this crate's.
 pub fn describe_message(message: &Incoming) -> Option<String> {
     match message.protocol {
-        RAFT_PROTOCOL => Some(match wire::decode_envelope(message.body.clone()).ok()?.0 {
+        RAFT_PROTOCOL => Some(match Envelope::decode(message.body.clone()).ok()?.0 {
             Contents::Raft(_, message) => format!("{} (term {})", payload(&message.payload), message.term),
             Contents::Control(_, message) => format!("{} (term {})", control(&message.control), message.term),
         }),

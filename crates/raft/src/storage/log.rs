@@ -231,7 +231,7 @@ impl<D: Disk> Log<D> {
     /// or else one of 48 random bits that lasts as long as the directory. A node on a new disk is thus a new
     /// node.
     ///
-    /// A log that release 0.1.0 wrote last records none; keep giving that node its ID.
+    /// A log in format 1 may record none; keep giving that node its ID.
     ///
     /// # Errors
     ///

@@ -234,7 +234,7 @@ pub(crate) const IN_DATABASE: Bytes = Bytes::from_static(b"\xffquorate-raft\x00\
 pub(crate) fn is_marker(snapshot: &Snapshot, marker: &[u8]) -> bool {
     snapshot.data == marker
         && Configuration::from_membership(&snapshot.meta.membership)
-            .is_ok_and(|members| !members.is_format_1())
+            .is_ok_and(|members| members.has_instance())
 }
 
 #[cfg(test)]

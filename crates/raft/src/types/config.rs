@@ -80,8 +80,8 @@ use crate::types::seed::Seed;
 ///
 /// `members` acts as [`Config::members`]. A config is saved with the fields that it sets instead:
 /// `bootstrap`, a list of IDs, and `addresses`, in the form of `members`. Saving fails if a voter in
-/// `bootstrap` has an opaque value. A saved config also has `bootstrap_requires_all`, which only release
-/// 0.1.5 acts on.
+/// `bootstrap` has an opaque value. The fields `bootstrap_requires_all`, `quarantine`, `format_version` and
+/// `format_revision` of a saved config have no effect.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
@@ -95,7 +95,7 @@ pub struct Config {
     /// Why this node must not help to form the group, not even after `init`.
     #[cfg_attr(not(feature = "driver"), allow(dead_code))]
     pub(crate) bootstrap_ban: Option<&'static str>,
-    /// The initial voters of a new cluster, usually set by [`Config::members`]. In format 2, the cluster
+    /// The initial voters of a new cluster, usually set by [`Config::members`]. The cluster
     /// forms only when all of them are running.
     pub bootstrap: Option<Membership>,
     /// Addresses to pass to the transport, usually set by [`Config::members`]. An address set by a
@@ -121,13 +121,6 @@ pub struct Config {
     /// The longest a membership change waits for new voters to catch up, and `Node::snapshot` for its
     /// snapshot. Default 60 s.
     pub change_timeout: Duration,
-    /// The newest disk and wire format to move to: 1 or 2. Default 2. While any member sets 1, a format 1
-    /// cluster can go back to release 0.1.0, but cannot change members or transfer leadership.
-    pub format_version: u8,
-    /// The newest revision of format 2 to move to: 0 or 1. Default 1, which is format 2.1. It has the
-    /// self-describing encoding, application versions, divergence checks and clock bounds. While any member
-    /// sets 0, the cluster can go back to release 0.1.1.
-    pub format_revision: u8,
     /// Whether a new [application version](crate::StateMachine::application_version) waits for
     /// `Node::commit_version`, so that all members can go back to the older program until then. Set it on all
     /// nodes. Off by default: the leader commits the version once all members have declared it.
@@ -270,7 +263,7 @@ pub struct Config {
     /// `None` turns it off. Default 60 s.
     pub scrub_interval: Option<Duration>,
     /// After this long without a call, a group stops its heartbeats and election timers until the next one.
-    /// For nodes with many groups; set it on all of them. It needs format 2, and rules out a
+    /// For nodes with many groups; set it on all of them. It rules out a
     /// [`seed`](Config::seed()). Default `None`.
     ///
     /// `TransportGroups` then sends one heartbeat to each peer for all groups, and wakes the
@@ -309,8 +302,6 @@ impl Config {
             bootstrap_wait: Duration::from_millis(2500),
             promote_replaced_disks: true,
             change_timeout: Duration::from_secs(60),
-            format_version: 2,
-            format_revision: 1,
             manual_version_commit: false,
             configuration_bytes_max: 15 << 10,
             entry_bytes_max: usize::MAX,
@@ -364,8 +355,6 @@ impl Config {
     /// An address may be empty if the transport already knows it.
     ///
     /// A list that gives one ID two addresses, or two IDs one address, fails [`check`](Config::check).
-    ///
-    /// This needs format 2. In format 1, start a node with a lost disk without a list.
     ///
     /// ```
     /// use quorate_raft::Config;
@@ -459,10 +448,10 @@ impl Config {
     ///
     /// ```
     /// let mut config = quorate_raft::Config::new(1);
-    /// config.format_version = 3;
+    /// config.reads_max = 0;
     /// assert_eq!(
     ///     config.check().unwrap_err().to_string(),
-    ///     "format_version: must be 1 or 2, but is 3"
+    ///     "reads_max: must not be zero, but is 0"
     /// );
     /// ```
     ///

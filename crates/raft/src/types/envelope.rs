@@ -1,4 +1,4 @@
-//! The extensible form of a message between nodes.
+//! A message between nodes, and its contents.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,17 @@ use crate::types::identity::Instance;
 use crate::types::membership::{Configuration, Report};
 use crate::types::message::Message;
 
-/// A message between two [`Engine`](crate::engine::Engine)s: a Raft [`Message`] or a cluster management
-/// message, with the sender's cluster identity.
+/// An opaque message between two nodes of a group, for custom links and drivers.
 ///
-/// Convert it with [`wire::encode_envelope`](crate::wire::encode_envelope) and
-/// [`wire::decode_envelope`](crate::wire::decode_envelope).
+/// Pass it on as it is within a process. Between processes, use [`encode`](Self::encode) and
+/// [`decode`](Self::decode).
+#[doc(alias = "message")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Envelope(pub(crate) Contents);
 
 impl Envelope {
-    /// The Raft message inside, or `None` for a cluster management message.
+    /// The Raft message inside, or `None` for a cluster management message. It is for simulations.
+    #[doc(hidden)]
     pub fn message(&self) -> Option<&Message> {
         match &self.0 {
             Contents::Raft(_, message) => Some(message),
@@ -46,23 +47,15 @@ impl Envelope {
 
     pub(crate) fn pulse(&self) -> Pulse {
         match &self.0 {
-            Contents::Raft(Some(header), _) => header.pulse,
+            Contents::Raft(header, _) => header.pulse,
             _ => Pulse::None,
         }
     }
 }
 
-/// Wraps a message of wire format 1.
-impl From<Message> for Envelope {
-    fn from(message: Message) -> Self {
-        Self(Contents::Raft(None, message))
-    }
-}
-
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Contents {
-    /// Wire format 1 has no header.
-    Raft(Option<Header>, Message),
+    Raft(Header, Message),
     Control(Header, Box<ControlMessage>),
 }
 
@@ -153,7 +146,7 @@ pub(crate) enum Control {
     Repair(Repair),
     Comparison(Comparison),
     Dispute(Dispute),
-    /// A step of the check with this number. Release 0.1.2 ignores it.
+    /// A step of the check with this number.
     StopCheck(u64, StopCheck),
     /// The encoded fields and variants of the sender's command type. It is valid in any term.
     Vocabulary {
@@ -174,7 +167,7 @@ pub(crate) enum Control {
 }
 
 /// The steps by which the oldest members transcode a newer node's commands. They go only to a peer with
-/// [`Hello::FORMAT_TRANSCODING`]. `boot` is the proposer's.
+/// [`Hello::WITH_VOCABULARY`]. `boot` is the proposer's.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Transcoding {
     /// From a leader, which has appended none of this forward: one of the `oldest` members must transcode it
@@ -258,8 +251,7 @@ pub(crate) enum Obstacle {
     Stopping = 3,
 }
 
-/// Sent only after damage or divergence, and repeated while that lasts. Release 0.1.2 drops them as
-/// undecodable.
+/// Sent only after damage or divergence, and repeated while that lasts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Repair {
     /// From a leader: a quorum has another digest than the receiver at this index.
@@ -275,12 +267,9 @@ pub(crate) enum Repair {
     /// Any member's answer that too many voters have lost or damaged logs. It counts only while the receiver
     /// stays unrepaired.
     MajorityLost(BootId),
-    /// What a leader of release 0.1.3 sends for [`Dispute::Open`]. It makes a follower of that release
-    /// unhealthy.
-    Disputed,
 }
 
-/// Reports and resolves a dispute. Release 0.1.3 drops these messages as undecodable.
+/// Reports and resolves a dispute.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Dispute {
     /// From a leader: some replicas differ, and no quorum has the same state. The receiver refuses users'
@@ -299,8 +288,7 @@ pub(crate) enum Dispute {
     Resolved,
 }
 
-/// The messages by which a node that has started with data has its state compared. Release 0.1.2 ignores
-/// them.
+/// The messages by which a node that has started with data has its state compared.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Comparison {
     /// The sender wants a verdict. It has the index of the last digest that its process gave, or zero.
@@ -320,33 +308,39 @@ pub(crate) enum Comparison {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Hello {
     pub(crate) is_reply: bool,
-    /// The highest format that the sender is ready to use: 2, or one of the constants of this type.
+    /// One of the constants of this type. Any other number below 5 is that of an older protocol.
     pub(crate) format: u8,
     /// The version of the sender's configuration.
     pub(crate) version: Index,
     pub(crate) address: String,
     pub(crate) receiver_is_member: bool,
     pub(crate) bootstrap: Vec<NodeId>,
-    /// The sender voted for this node, which may have formed a cluster since. Only release 0.1.5 acts on it.
+    /// The sender voted for this node, which may have formed a cluster since. Only the previous release acts
+    /// on it.
     pub(crate) awaits: Option<NodeId>,
     pub(crate) joining: bool,
     pub(crate) has_leader: bool,
     pub(crate) predecessors: Vec<Instance>,
-    /// Sent only to a peer that is known to read format 2.1.
+    /// The previous release leaves it out of a greeting until its log has a configuration of format 2.1.
     pub(crate) profile: Option<Profile>,
 }
 
 impl Hello {
-    pub(crate) const FORMAT_2_1: u8 = 3;
-    /// Format 2.1, and the sender also exchanges [`Control::Vocabulary`]. Earlier releases take it for format
-    /// 2.1.
-    pub(crate) const FORMAT_VOCABULARY: u8 = 4;
-    /// The same, and the sender also takes part in [`Transcoding`]. Release 0.1.4 takes it for the previous
-    /// format.
-    pub(crate) const FORMAT_TRANSCODING: u8 = 5;
+    /// The sender's commands have no names, so it describes and transcodes none.
+    pub(crate) const WITHOUT_VOCABULARY: u8 = 3;
+    /// The sender exchanges [`Control::Vocabulary`], and takes part in [`Transcoding`].
+    pub(crate) const WITH_VOCABULARY: u8 = 5;
+
+    pub(crate) fn has_vocabulary(&self) -> bool {
+        self.format >= Self::WITH_VOCABULARY
+    }
+
+    pub(crate) fn has_supported_format(&self) -> bool {
+        self.format == Self::WITHOUT_VOCABULARY || self.has_vocabulary()
+    }
 }
 
-/// What format 2.1 adds to a hello.
+/// A node's application version and clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Profile {
     pub(crate) application: u32,

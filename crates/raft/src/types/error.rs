@@ -11,6 +11,7 @@ pub use self::admin::{AdminError, UnusableAddress};
 pub use self::misconfiguration::Misconfiguration;
 use crate::types::state_machine::CommandError;
 use crate::types::storage_error::StorageError;
+pub use crate::types::wire::error::WireError;
 
 /// A failed proposal. Check [`outcome`](Self::outcome) before retrying.
 ///
@@ -70,7 +71,7 @@ pub enum ProposeError {
     /// Not committed: this node is too far behind the leader to apply the command within `proposal_timeout`.
     #[error("not committed: this node is still catching up with the leader; retry later or on another node")]
     CatchingUp,
-    /// Not committed: the cluster's format or the state machine lacks what the request needs.
+    /// Not committed: the state machine lacks what the request needs.
     #[error("not committed: {0}")]
     Unsupported(&'static str),
     /// Unknown: the session has expired, was closed or never existed. This attempt was not applied, but an
@@ -184,9 +185,7 @@ fn version_remedy(required: u32, is_manual: bool) -> String {
              `Node::commit_version`, which names any member that is not ready"
         );
     }
-    "upgrade or remove the older members, which `Node::members` and `quorate-admin members` show, and check that none sets \
-     `format_revision` to 0"
-        .to_owned()
+    "upgrade or remove the older members, which `Node::members` and `quorate-admin members` show".to_owned()
 }
 
 /// A failed read. Reads have no effect, so retrying is safe.
@@ -301,7 +300,7 @@ pub enum StartError {
     /// The snapshot could not be restored into the state machine.
     #[error("the node stopped while loading its snapshot: {0}; check that the state machine can read it")]
     Restore(String),
-    /// The storage belongs to another node or to a fenced cluster.
+    /// The storage belongs to another node or to a fenced cluster, or is in format 1.
     #[error(transparent)]
     Misconfigured(#[from] Misconfiguration),
     /// A setting of the server for clients is invalid.

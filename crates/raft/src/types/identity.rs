@@ -62,7 +62,7 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Bits 8 to 31 of the flags are reserved: release 0.1.5 may have stored a hash of its program there.
+    /// Bits 8 to 31 of the flags are reserved: stored state may have a hash of its program there.
     pub(crate) fn read(hard: &HardState) -> Option<Self> {
         let owner = hard.stores.get(&OWNER_KEY)?.get();
         let cluster = hard.stores.get(&CLUSTER_KEY).map_or(0, |value| value.get());
@@ -107,8 +107,8 @@ impl Identity {
         StoreId::new(disk.get() ^ u128::from(self.salt))
     }
 
-    /// Refuses state that another node wrote. Returns false if format 1 state leaves the owner in doubt.
-    pub(crate) fn check_owner(recovered: &Recovered, node: NodeId) -> Result<bool, Misconfiguration> {
+    /// Refuses state that another node wrote. Format 1 may leave several possible owners.
+    pub(crate) fn check_owner(recovered: &Recovered, node: NodeId) -> Result<(), Misconfiguration> {
         let hard = &recovered.hard_state;
         let owners: Vec<NodeId> = match (Self::read(hard), recovered.latest_membership()) {
             (Some(identity), _) => vec![identity.node],
@@ -121,7 +121,7 @@ impl Identity {
             _ => Vec::new(),
         };
         if owners.is_empty() || owners.contains(&node) {
-            return Ok(owners.len() <= 1);
+            return Ok(());
         }
         Err(Misconfiguration::WrongNode { node, owners })
     }

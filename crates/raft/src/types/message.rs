@@ -8,7 +8,7 @@ use crate::types::stored::{SnapshotMeta, Standing};
 
 /// A Raft message between two nodes of a group.
 ///
-/// The transport identifies the sender. Format 2 wraps the message in an
+/// The transport identifies the sender. The message travels in an
 /// [`Envelope`](crate::engine::Envelope).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
@@ -16,7 +16,7 @@ pub struct Message {
     pub term: Term,
     /// The sender's store ID.
     pub store: StoreId,
-    /// Whether that store's votes and acknowledgements count in format 1.
+    /// A byte of the layout that has no effect.
     pub standing: Standing,
     /// The request or reply.
     pub payload: Payload,
@@ -116,7 +116,7 @@ pub enum Payload {
     Forward {
         /// The sender's process incarnation.
         boot: BootId,
-        /// The request's number within that incarnation, from one. Zero is reserved for carrying envelopes.
+        /// The request's number within that incarnation, from one.
         sequence: u64,
         /// The commands.
         commands: Vec<Bytes>,

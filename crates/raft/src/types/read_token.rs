@@ -27,13 +27,13 @@ use crate::types::identity::Instance;
 #[doc(alias("session token", "read your writes", "bookmark"))]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ReadToken {
-    /// `None` in format 1.
+    /// `None` for an entry of format 1.
     pub(crate) instance: Option<Instance>,
     pub(crate) index: Index,
 }
 
 impl ReadToken {
-    /// Whether both can be positions in one log. An upgrade from format 1 names the log and continues it.
+    /// Whether both can be positions in one log. The conversion of format 1 names the log and continues it.
     pub(crate) fn is_related(self, other: Self) -> bool {
         let precedes = |earlier: Self, later: Self| {
             let upgraded = later.instance.is_some_and(Instance::is_upgraded) && earlier.index < later.index;

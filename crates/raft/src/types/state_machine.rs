@@ -194,13 +194,6 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
-    /// Replaces [`snapshot_writer`](StateMachine::snapshot_writer) in format 2.1. Overridden for
-    /// `SerdeStateMachine` only.
-    #[doc(hidden)]
-    fn self_describing_snapshot(&self) -> SnapshotWriter {
-        self.snapshot_writer()
-    }
-
     /// Replaces [`restore_from`](StateMachine::restore_from). Overridden for `SerdeStateMachine` only.
     #[doc(hidden)]
     fn restore_noting(&mut self, snapshot: &mut dyn io::Read, _: &mut Dropped) -> Result<(), RestoreError> {
@@ -267,9 +260,10 @@ pub trait Command: Send + Sized + 'static {
         Self::decode(Bytes::copy_from_slice(bytes))
     }
 
-    /// Replaces [`encode`](Command::encode) in format 2.1. Overridden by `Typed` only.
+    /// The size without the names of fields and variants, which counts against the size limit. Overridden by
+    /// `Typed` only.
     #[doc(hidden)]
-    fn encode_self_describing(&self) -> Option<Result<Bytes, CommandError>> {
+    fn len_without_names(&self) -> Option<usize> {
         None
     }
 
@@ -288,8 +282,8 @@ pub trait Command: Send + Sized + 'static {
     #[doc(hidden)]
     const TRANSCODE: Option<Transcode> = None;
 
-    /// Recognizes the output of `encode`, if `encode_self_describing` replaces that. Only
-    /// serde commands have two encodings, so leave it unset.
+    /// Recognizes a stored command in bincode. Overridden by `Typed` only.
+    #[doc(hidden)]
     const IS_BINCODE: Option<fn(&[u8]) -> bool> = None;
 
     /// Whether `apply` keeps no slice of a command. It is then decoded with [`decode`](Command::decode),

@@ -14,28 +14,26 @@ pub struct HardState {
     pub term: Term,
     /// The candidate that this node voted for in that term.
     pub vote: Option<NodeId>,
-    /// Whether the store may vote in format 1.
+    /// Whether the store could vote in format 1. A [`Storage`](crate::storage::Storage) must preserve it.
     pub standing: Standing,
     /// Store IDs and identity data, which a [`Storage`](crate::storage::Storage) must preserve exactly.
     ///
-    /// Two reserved keys, which are not members, hold the owning node and its cluster instance. Format 1 also
-    /// records the first store heard from each other voter, and counts answers from that store only. Format 2
-    /// records the voters' stores in the log.
+    /// Reserved keys, which are not members, hold the owning node and its cluster instance. Storage from
+    /// format 1 also has the first store that its node heard from each other voter.
     pub stores: BTreeMap<NodeId, StoreId>,
 }
 
-/// Whether a store may vote in format 1.
+/// Whether a store could vote in format 1. Only the conversion of that format reads it.
 ///
-/// In format 2 the configuration decides; see [`Status::voter`](crate::status::Status::voter).
+/// On a running node, the configuration decides; see [`Status::voter`](crate::status::Status::voter).
 #[doc(alias = "voting eligibility")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
 pub enum Standing {
-    /// A non-voting member in format 1: it replicates and serves calls, but counts toward no quorum. A wiped
-    /// disk that starts without a member list has this standing.
+    /// The store has no vote under a configuration of format 1.
     #[doc(alias = "non-voting member")]
     #[default]
     Standby,
-    /// The store was bootstrapped as an initial member.
+    /// The store was bootstrapped as an initial member in format 1.
     Voter,
 }
 
@@ -82,6 +80,21 @@ impl Recovered {
         let snapshot = self.snapshot.as_ref().map(|meta| (meta.last.index, &meta.membership));
         let logged = self.memberships.last().map(|(index, membership)| (*index, membership));
         logged.into_iter().chain(snapshot).max_by_key(|(index, _)| *index).map(|(_, membership)| membership)
+    }
+
+    /// The last entry of the log.
+    #[cfg(feature = "driver")]
+    pub(crate) fn last_logged(&self) -> EntryId {
+        EntryId::new(self.terms.last().map_or(self.before_first.term, |run| run.term), self.last)
+    }
+
+    /// The snapshot's last entry, if the log lacks it. A crash then came between installing the snapshot and
+    /// dropping the log that it replaces.
+    #[cfg(feature = "driver")]
+    pub(crate) fn snapshot_beyond_log(&self) -> Option<EntryId> {
+        let covered = self.snapshot.as_ref()?.last;
+        let run = self.terms.iter().rfind(|run| run.first <= covered.index);
+        (covered.index > self.last || run.is_some_and(|run| run.term != covered.term)).then_some(covered)
     }
 }
 

@@ -18,9 +18,7 @@ use crate::types::state_machine::{Command, CommandError, ResponseCodec, Transcod
 /// The variants of an `untagged` enum must be distinct, or serde reads a later one as an earlier one. An
 /// exact schema refuses such a command only if a field is lost.
 ///
-/// A cluster that has not reached format 2.1 stores the output of [`encode`](Command::encode), which is
-/// bincode. That has no names, and cannot express serde's `skip_serializing_if`, `flatten`, `tag` and
-/// `untagged`. [`decode`](Command::decode) reads both encodings.
+/// [`decode`](Command::decode) also reads bincode, which an older log may hold.
 ///
 /// ```
 /// use quorate_raft::state_machine::{Command, Typed};
@@ -40,7 +38,7 @@ pub struct Typed<T>(pub T);
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> Command for Typed<T> {
     fn encode(&self) -> Result<Bytes, CommandError> {
-        Bincode::default().encode_complete(&self.0).map_err(invalid)
+        encode(&self.0)
     }
 
     fn decode(bytes: Bytes) -> Result<Self, CommandError> {
@@ -51,8 +49,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Command for Typed<T> {
         decode(bytes).map(Self)
     }
 
-    fn encode_self_describing(&self) -> Option<Result<Bytes, CommandError>> {
-        Some(encode(&self.0))
+    fn len_without_names(&self) -> Option<usize> {
+        Bincode::default().encode_complete(&self.0).ok().map(|bytes| bytes.len())
     }
 
     fn decode_noting(bytes: &[u8], dropped: &mut Dropped) -> Result<Self, CommandError> {
@@ -70,11 +68,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Command for Typed<T> {
 impl<T: Serialize + DeserializeOwned + Send + 'static> ResponseCodec<Typed<T>> {
     /// The codec that stores a response as a [`Typed`] command is stored.
     pub fn typed() -> Self {
-        Self {
-            encode: Command::encode,
-            encode_self_describing: Some(|response| encode(&response.0)),
-            decode: Command::decode,
-        }
+        Self { encode: Command::encode, reads_bincode: true, decode: Command::decode }
     }
 }
 

@@ -1,9 +1,9 @@
-//! For custom links and drivers: Raft messages and their wire format.
+//! Raft messages and their wire format. It is public for simulations, and any release may change its items.
 //!
 //! Integers are little-endian.
 //!
-//! [`encode_envelope`] and [`decode_envelope`] handle formats 1 and 2. [`encode`] and [`decode`] handle only
-//! the format 1 message below, which format 2 wraps.
+//! An [`Envelope`](crate::engine::Envelope) has a header of its own, and then the message below or a control
+//! message.
 //!
 //! A message is a header followed by its payloads. The header has 28 fixed bytes, the fields of the message
 //! kind, and a descriptor for each entry or command. Commands and snapshot data are not copied: encoding
@@ -13,7 +13,7 @@
 //! |---|---|---|
 //! | 0 | 1 | format version: 1 |
 //! | 1 | 1 | message kind |
-//! | 2 | 1 | standing: 0 non-voting, 1 voter |
+//! | 2 | 1 | 0 or 1, without effect |
 //! | 3 | 1 | zero |
 //! | 4 | 8 | term |
 //! | 12 | 16 | store ID |
@@ -23,47 +23,21 @@
 
 pub(crate) mod configuration;
 mod envelope;
+pub(crate) mod error;
 #[cfg(test)]
 pub(crate) mod frozen;
 pub(crate) mod reader;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_core::{BootId, Outcome, StoreId};
+use quorate_core::{BootId, StoreId};
 
-pub use self::envelope::{decode_envelope, encode_envelope};
+pub use self::error::WireError;
 use self::reader::{Reader, ReaderExt};
 use crate::types::entry::{Entry, EntryId, EntryPayload, Membership};
 pub use crate::types::message::{Message, Payload, SnapshotProgress};
 use crate::types::stored::{SnapshotMeta, Standing};
 
-/// A message failed to decode. Treat it as lost.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum WireError {
-    /// The message is truncated.
-    #[error("the message is truncated")]
-    Short,
-    /// The message has trailing bytes.
-    #[error("the message has trailing bytes")]
-    Trailing,
-    /// The format version is not supported.
-    #[error("the message has unsupported format version {0}; upgrade this node")]
-    Version(u8),
-    /// The named field has an invalid value.
-    #[error("the message has an invalid {0}")]
-    Field(&'static str),
-}
-
-impl WireError {
-    /// Not done: the message has no effect.
-    pub fn outcome(&self) -> Outcome {
-        Outcome::NotDone
-    }
-}
-
-quorate_core::impl_has_outcome!(WireError);
-
-/// Encodes a message in format 1. Returns the header and the payloads to send after it.
+/// Encodes a message without its envelope. Returns the header and the payloads to send after it.
 pub fn encode(message: &Message) -> (Bytes, Vec<Bytes>) {
     let mut head = BytesMut::with_capacity(HEAD_BYTES + 64);
     let mut payloads = Vec::new();
@@ -84,7 +58,7 @@ fn put_message(message: &Message, head: &mut BytesMut, payloads: &mut Vec<Bytes>
     encode_payload(&message.payload, head, payloads);
 }
 
-/// Decodes a format 1 message from its concatenated header and payloads.
+/// Decodes a message without its envelope, from its concatenated header and payloads.
 ///
 /// # Errors
 ///

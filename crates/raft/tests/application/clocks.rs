@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use quorate_raft::coordination::{Coordinator, LockTable};
 use quorate_raft::state_machine::QueryContext;
 use quorate_raft::status::Event;
-use quorate_raft::{ApplyContext, Config, ProposeError, SerdeStateMachine};
+use quorate_raft::{ApplyContext, Config, SerdeStateMachine};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -125,9 +125,6 @@ async fn an_operator_resets_a_time_from_the_future() {
     assert_eq!(time(&group, 2).await.0, 51);
     group[2].reset_time().await.unwrap();
     assert_eq!(time(&group, 3).await.0, 50);
-
-    let held_back = Group::new(|config| config.format_revision = 0, |_| Clock).await;
-    assert!(matches!(held_back[2].reset_time().await, Err(ProposeError::Unsupported(_))));
 }
 
 #[tokio::test(start_paused = true)]

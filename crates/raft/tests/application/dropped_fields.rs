@@ -426,7 +426,7 @@ async fn the_rollback_of_a_versioned_addition_is_listed_but_is_no_error() {
     pass(2).await;
     assert!(log.contains("ignored the fields that a newer program has added"));
     assert_eq!(log.count(tracing::Level::ERROR), 0);
-    // As in release 0.1.4, a program still finds the fields, for as long as their backup is kept.
+    // A program still finds the fields, for as long as their backup is kept.
     assert_eq!(rolled_back.dropped_fields(), ["mode"]);
     rolled_back.shutdown().await;
     let upgraded = deploy::<New>(&mut group, 3).await.unwrap();

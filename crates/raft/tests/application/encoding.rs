@@ -134,17 +134,13 @@ async fn a_state_without_an_encoding_keeps_its_log_and_its_node() {
         }
     }
 
-    for tune in
-        [|_: &mut quorate_raft::Config| {}, |config: &mut quorate_raft::Config| config.format_revision = 0]
-    {
-        let group = Group::new(tune, |_| Flag::default()).await;
-        let mut events = group[1].events();
-        group[1].propose(false).await.unwrap();
-        let Err(AdminError::SnapshotFailed(reason)) = group[1].snapshot().await else { panic!("no failure") };
-        assert!(reason.contains("is_set"), "{reason}");
-        assert!(drain(&mut events).iter().any(|event| matches!(event, Event::SnapshotFailed { .. })));
-        assert_eq!(group[1].status().first, 1);
-        group[1].propose(true).await.unwrap();
-        assert_eq!(group[1].snapshot().await, Ok(group[1].status().last));
-    }
+    let group = Group::new(|_| {}, |_| Flag::default()).await;
+    let mut events = group[1].events();
+    group[1].propose(false).await.unwrap();
+    let Err(AdminError::SnapshotFailed(reason)) = group[1].snapshot().await else { panic!("no failure") };
+    assert!(reason.contains("is_set"), "{reason}");
+    assert!(drain(&mut events).iter().any(|event| matches!(event, Event::SnapshotFailed { .. })));
+    assert_eq!(group[1].status().first, 1);
+    group[1].propose(true).await.unwrap();
+    assert_eq!(group[1].snapshot().await, Ok(group[1].status().last));
 }

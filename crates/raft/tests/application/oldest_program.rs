@@ -14,13 +14,12 @@ use quorate_driver::simulation::{self, DiskStall};
 use quorate_raft::client::{Client, Queryable, Server, ServerConfig};
 use quorate_raft::config::Draws;
 use quorate_raft::engine::{BootId, Envelope};
-use quorate_raft::error::{Outcome, StartError};
+use quorate_raft::error::{Misconfiguration, Outcome, StartError};
 use quorate_raft::links::{Inbox, Links, MemoryLinks};
 use quorate_raft::members::Change;
 use quorate_raft::status::Availability;
 use quorate_raft::storage::Memory;
-use quorate_raft::wire::Message;
-use quorate_raft::{ApplyContext, Config, Node, NodeId, ProposeError, SerdeStateMachine, wire};
+use quorate_raft::{ApplyContext, Config, Node, NodeId, ProposeError, SerdeStateMachine};
 use quorate_transport::MemoryNetwork;
 use quorate_transport::faulty::{Faults, Faulty};
 use serde::de::DeserializeOwned;
@@ -499,19 +498,15 @@ impl Links for EditedLinks {
         self.links.start(inbox)
     }
 
-    fn send(&self, to: NodeId, message: Message) {
-        self.links.send(to, message);
-    }
-
-    fn send_envelope(&self, to: NodeId, mut envelope: Envelope) -> Result<(), Box<Envelope>> {
+    fn send(&self, to: NodeId, mut envelope: Envelope) -> Result<(), Box<Envelope>> {
         if envelope.message().is_none() {
-            let mut bytes = wire::encode_envelope(&envelope).0.to_vec();
+            let mut bytes = envelope.encode_parts().0.to_vec();
             let has_receiver = bytes[11] == 1;
             let kind_at = if has_receiver { 74 } else { 58 };
             (self.edit)(to, &mut bytes[kind_at..]);
-            envelope = wire::decode_envelope(bytes.into()).unwrap();
+            envelope = Envelope::decode(bytes.into()).unwrap();
         }
-        self.links.send_envelope(to, envelope)
+        self.links.send(to, envelope)
     }
 
     fn stop(&self) {
@@ -523,12 +518,11 @@ fn forbid_transcoding(_: NodeId, message: &mut [u8]) {
     assert_ne!(message[0], 42, "a step of a transcoding was sent");
 }
 
-/// Gives a hello the format of release 0.1.4.
-fn as_released(to: NodeId, message: &mut [u8]) {
-    forbid_transcoding(to, message);
+/// Gives a hello the format of an older protocol.
+fn with_hello_format<const FORMAT: u8>(_: NodeId, message: &mut [u8]) {
     if matches!(message[0], 1 | 11) {
         assert_eq!(message[2], 5);
-        message[2] = 4;
+        message[2] = FORMAT;
     }
 }
 
@@ -538,27 +532,41 @@ async fn restart_edited<T: SerdeStateMachine + Default>(
     id: u64,
     edit: Edit,
 ) -> Node<T> {
+    let node = start_edited(group, id, edit).await;
+    ready(&node).await;
+    node
+}
+
+async fn start_edited<T: SerdeStateMachine + Default>(
+    group: &mut Group<OldTill>,
+    id: u64,
+    edit: Edit,
+) -> Node<T> {
     group.stop(id).await;
     let mut config = Config::new(id);
     config.manual_version_commit = true;
     let links = Arc::new(EditedLinks { links: group.hub.links(id), edit });
     let draws = Draws { boot: BootId::new(1000 + id), seed: id };
-    let node = Node::start_with(config, open(&group.disks[&id]), T::default(), links, draws).await.unwrap();
-    ready(&node).await;
-    node
+    Node::start_with(config, open(&group.disks[&id]), T::default(), links, draws).await.unwrap()
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_of_release_0_1_4_get_the_comparison_of_names() {
-    let (mut group, canary) = with_canary(3).await;
-    for id in 1..=2 {
-        let node = restart_edited(&mut group, id, as_released).await;
-        group.nodes.insert(id, node);
+async fn a_peer_with_an_older_hello_is_refused_until_it_is_upgraded() {
+    for edit in [with_hello_format::<2>, with_hello_format::<4>] {
+        let mut group = Group::new(|_| {}, |_| OldTill::default()).await;
+        group.stop(3).await;
+        let older: Node<OldTill> = start_edited(&mut group, 2, edit).await;
+        pass(5).await;
+        let Err(ProposeError::Misconfigured(problem)) = group[1].reset_time().await else {
+            panic!("the older peer counts for a quorum");
+        };
+        assert!(matches!(problem, Misconfiguration::PeerTooOld { peer, .. } if peer.get() == 2));
+        assert!(problem.to_string().contains("first run release 0.1.5"), "{problem}");
+
+        older.shutdown().await;
+        group.start(2, OldTill::default()).await.unwrap();
+        group[1].reset_time().await.unwrap();
     }
-    assert_refused(canary.propose(New::Tip { cents: 5 }).await, "`cents`", &[1, 2]);
-    assert_eq!(canary.propose(New::Buy { price: 1, note: None, coupon: None }).await, Ok(1));
-    assert_totals(&group, &canary, 1).await;
-    assert!(group[1].dropped_fields().is_empty());
 }
 
 const ADDRESSES: [&str; 3] = ["memory:1", "memory:2", "memory:3"];

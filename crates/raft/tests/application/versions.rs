@@ -6,11 +6,14 @@ use std::time::Duration;
 use quorate_raft::error::{AdminError, Misconfiguration, Outcome, StartError};
 use quorate_raft::members::Change;
 use quorate_raft::status::StopReason;
+use quorate_raft::storage::EntryId;
 use quorate_raft::{ApplyContext, Config, Node, ProposeError, SerdeStateMachine};
 use quorate_test_support::warnings::Warnings;
+use quorate_transport::codec::{Bincode, Codec};
 use serde::{Deserialize, Serialize};
 
 use super::{pass, until};
+use crate::conversion::{compact, convert, format_1_group};
 use crate::driver::cluster::soon;
 use crate::group::{Group, open};
 
@@ -231,43 +234,38 @@ async fn a_backup_keeps_its_version() {
     assert_eq!(newer.read(|account| account.migrations.clone()).await, Ok(vec![(1, 2, 0), (3, 3, 0)]));
 }
 
+/// A converted group that has not started. Its snapshots and the command after them are in bincode.
+fn with_bincode_data() -> Group<Old> {
+    let encoded = |command| (1, Bincode::default().encode(&command).expect("it encodes"));
+    let log = vec![encoded(OldCommand::Deposit(100)), encoded(OldCommand::Withdraw(30))];
+    let group = format_1_group(0, [log.clone(), log.clone(), log]);
+    let state = Bincode::default().encode(&Old { balance: 100, count: 1 }).expect("it encodes");
+    for disk in group.disks.values() {
+        compact(disk, EntryId::new(1, 2), state.clone());
+    }
+    convert(&group, &[1, 2, 3]).expect("all members are present");
+    group
+}
+
 #[tokio::test(start_paused = true)]
-async fn bincode_data_is_converted_once_all_members_support_format_2_1() {
-    for tune in
-        [|config: &mut Config| config.format_revision = 0, |config: &mut Config| config.format_version = 1]
-    {
-        let mut group = funded(tune).await;
-        let session = group[1].open_session().await.ok();
-        if let Some(session) = session {
-            group[1].propose_once(session, 1, OldCommand::Deposit(0)).await.unwrap();
-        }
-        group[1].snapshot().await.unwrap();
-        group.tune = |_| {};
-        for id in 1..=3 {
-            pass(2).await;
-            assert!(
-                group
-                    .nodes
-                    .values()
-                    .map(Node::status)
-                    .all(|it| it.format_revision == 0 && it.has_bincode_data)
-            );
-            group.stop(id).await;
-            group.start(id, Old::default()).await.unwrap();
-            group[id].propose(OldCommand::Withdraw(10)).await.unwrap();
-        }
-        for id in 1..=3 {
-            assert_eq!(until(&group[id], |status| !status.has_bincode_data).await.format_revision, 1);
-        }
-        let nodes =
-            [upgrade::<0>(&mut group, 1).await, upgrade(&mut group, 2).await, upgrade(&mut group, 3).await];
-        for node in &nodes {
-            assert_eq!(node.read(|account| account.balance).await, Ok(70));
-            assert!(!node.status().has_bincode_data);
-            if let Some(session) = session {
-                assert_eq!(node.propose_once(session, 1, Command::Deposit(0)).await, Ok(Reply::Balance(100)));
-            }
-        }
+async fn bincode_data_is_converted_even_while_a_member_is_down() {
+    let mut group = with_bincode_data();
+    for id in [3, 2] {
+        group.start(id, Old::default()).await.unwrap();
+        assert!(group[id].status().has_bincode_data);
+    }
+    let session = group[2].open_session().await.unwrap();
+    group[2].propose_once(session, 1, OldCommand::Deposit(0)).await.unwrap();
+    group.start(1, Old::default()).await.unwrap();
+    for id in 1..=3 {
+        assert_eq!(until(&group[id], |status| !status.has_bincode_data).await.format_revision, 1);
+    }
+    let nodes =
+        [upgrade::<0>(&mut group, 1).await, upgrade(&mut group, 2).await, upgrade(&mut group, 3).await];
+    for node in &nodes {
+        assert_eq!(node.read(|account| account.balance).await, Ok(70));
+        assert!(!node.status().has_bincode_data);
+        assert_eq!(node.propose_once(session, 1, Command::Deposit(0)).await, Ok(Reply::Balance(70)));
     }
 }
 
@@ -327,12 +325,19 @@ async fn a_program_that_cannot_replay_the_log_does_not_lock_out_the_one_that_can
 
 #[tokio::test(start_paused = true)]
 async fn bincode_that_decodes_as_a_newer_command_stops_the_node() {
-    let mut group = funded(|config| config.format_revision = 0).await;
-    group[3].propose(OldCommand::Withdraw(30)).await.unwrap();
-    let reason = soon(upgrade::<1>(&mut group, 3).await.stopped()).await.to_string();
+    let encoded = |command| (1, Bincode::default().encode(&command).unwrap());
+    let log = vec![encoded(OldCommand::Deposit(100)), encoded(OldCommand::Withdraw(30))];
+    let mut group = format_1_group(0, [log.clone(), log.clone(), log]);
+    convert(&group, &[1, 2, 3]).unwrap();
+    for id in [1, 3] {
+        group.start(id, Old::default()).await.unwrap();
+    }
+    let newer = group.launch(2, New::<1>::default(), |_| {}).await.unwrap();
+    let reason = soon(newer.stopped()).await.to_string();
+    drop(newer);
     assert!(reason.contains("has_bincode_data"), "{reason}");
-    group.start(3, Old::default()).await.unwrap();
-    assert_eq!(group[3].read(|account| account.balance).await, Ok(70));
+    group.start(2, Old::default()).await.unwrap();
+    assert_eq!(group[2].read(|account| account.balance).await, Ok(70));
 }
 
 #[tokio::test(start_paused = true)]

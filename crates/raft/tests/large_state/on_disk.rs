@@ -7,12 +7,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_raft::Config;
+use quorate_raft::engine::{Applier, Committed};
 use quorate_raft::error::{Misconfiguration, StartError};
-use quorate_raft::state_machine::{DiskStateMachine, OnDisk, Typed};
+use quorate_raft::state_machine::{Checkpoint, DiskStateMachine, OnDisk, Typed};
+use quorate_raft::storage::Entry;
+use quorate_transport::codec::{Bincode, Codec};
 use tempfile::TempDir;
 
 use self::store::Store;
 use super::{parts, small_parts};
+use crate::conversion::{Commands, convert, format_1_entries, format_1_group};
 use crate::group::Group;
 
 type Stores = Group<OnDisk<Store>>;
@@ -108,14 +112,61 @@ async fn a_database_that_does_not_fit_the_log_is_refused_and_kept() {
     assert!(holds(&group, 2, 30).await);
 }
 
+/// Commands in bincode, for the keys from zero on.
+fn old_commands(keys: u8) -> Commands {
+    let encoded = |key| Bincode::default().encode(&(vec![key], vec![key; 1_000])).expect("it encodes");
+    (0..keys).map(|key| (1, encoded(key))).collect()
+}
+
+/// Creates a database that has applied this many keys from a log in format 1.
+fn write_old_database(directory: &TempDir, id: u64, keys: u8) {
+    let committed = |Entry { id, payload }| Committed { id, payload, proposal: None };
+    let mut applier = Applier::new(store(directory, id)).expect("it is empty");
+    applier
+        .apply(format_1_entries(old_commands(keys)).into_iter().map(committed).collect())
+        .expect("it applies");
+    applier.sync().expect("it syncs");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_in_format_1_keeps_its_databases() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut group: Stores = format_1_group(0, [3, 10, 9].map(old_commands));
+    let applied = [(1, 3), (2, 9), (3, 5)];
+    for (id, keys) in applied {
+        write_old_database(&directory, id, keys);
+    }
+    convert(&group, &[1, 2, 3]).unwrap();
+    for (id, keys) in applied {
+        group.start(id, store(&directory, id)).await.unwrap();
+        assert_eq!(group[id].status().applied, u64::from(keys) + 1, "it resumes from its checkpoint");
+    }
+    fill(&group, 10..20).await;
+    for id in 1..=3 {
+        group.stop(id).await;
+        group.start(id, store(&directory, id)).await.unwrap();
+        assert!(holds(&group, id, 20).await);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_foreign_database_in_format_1_is_refused() {
-    fn format_1(config: &mut Config) {
-        config.format_version = 1;
-    }
-    let (mut staging, other) = stores(|config| (config.group, config.format_version) = (1, 1), 3).await;
-    staging.stop(2).await;
-    for tune in [format_1, |_: &mut Config| {}, small_parts] {
+    let other = tempfile::tempdir().unwrap();
+    write_old_database(&other, 2, 3);
+    // Its checkpoint names another log, by an even number in place of the instance.
+    let mut database = Store::open(other.path().join("2"), 1 << 20).unwrap();
+    let mut bytes = database.checkpoint().unwrap().unwrap().to_bytes().to_vec();
+    bytes[16] = 2;
+    let (body, checksum) = bytes.split_last_chunk_mut().unwrap();
+    *checksum = crc32c::crc32c(body).to_le_bytes();
+    database.commit(&Checkpoint::from_bytes(&bytes).unwrap(), true).unwrap();
+    drop(database);
+
+    let mut converted: Stores = format_1_group(0, [3, 3, 3].map(old_commands));
+    convert(&converted, &[1, 2, 3]).unwrap();
+    let started = converted.start(2, store(&other, 2)).await;
+    assert!(matches!(started, Err(StartError::Misconfigured(Misconfiguration::ForeignStateMachine { .. }))));
+    for tune in [|_: &mut Config| {}, small_parts] {
         let (mut group, directory) = stores(tune, 30).await;
         group.stop(2).await;
         let started = group.start(2, store(&other, 2)).await;

@@ -1,17 +1,11 @@
-use quorate_raft::error::{AdminError, Misconfiguration};
+use quorate_raft::error::Misconfiguration;
 use quorate_raft::members::{Change, MemberRole};
 use quorate_raft::status::{Event, StopReason};
-use quorate_raft::storage::{Memory, Storage, Write};
+use quorate_raft::storage::Memory;
 use quorate_raft::{Config, ProposeError};
 
 use super::fleet::{Fleet, command, listed, pass, soon, three};
 use crate::driver::cluster::config_alone;
-
-fn format_1(id: u64) -> Config {
-    let mut config = three(id);
-    config.format_version = 1;
-    config
-}
 
 async fn problem(fleet: &Fleet, id: u64) -> Misconfiguration {
     match fleet[id].propose(command("x")).await {
@@ -23,7 +17,7 @@ async fn problem(fleet: &Fleet, id: u64) -> Misconfiguration {
 #[tokio::test(start_paused = true)]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_wiped_node_and_a_stale_one_elect_no_leader() {
-    for (seed, config) in (0..50).flat_map(|seed| [three, listed, format_1].map(|config| (seed, config))) {
+    for (seed, config) in (0..50).flat_map(|seed| [three, listed].map(|config| (seed, config))) {
         let mut fleet = Fleet::formed(seed, config).await;
         let [leader, a, b] = fleet.roles();
         fleet.kill(b);
@@ -58,17 +52,15 @@ async fn an_edited_list_starts_no_second_cluster() {
 
 #[tokio::test(start_paused = true)]
 async fn a_directory_of_another_cluster_is_left_untouched() {
-    for theirs in [three, format_1] {
-        let (mut fleet, mut other) = (Fleet::formed(1, three).await, Fleet::formed(2, theirs).await);
-        let [leader, a, _] = fleet.roles();
-        let last = other[a].status().last;
-        fleet.wipe(a);
-        fleet.disks.insert(a, other.wipe(a));
-        fleet.start([a]).await;
-        fleet.write(leader).await;
-        assert!(matches!(problem(&fleet, a).await, Misconfiguration::ForeignCluster { .. }));
-        assert_eq!(fleet[a].status().last, last);
-    }
+    let (mut fleet, mut other) = (Fleet::formed(1, three).await, Fleet::formed(2, three).await);
+    let [leader, a, _] = fleet.roles();
+    let last = other[a].status().last;
+    fleet.wipe(a);
+    fleet.disks.insert(a, other.wipe(a));
+    fleet.start([a]).await;
+    fleet.write(leader).await;
+    assert!(matches!(problem(&fleet, a).await, Misconfiguration::ForeignCluster { .. }));
+    assert_eq!(fleet[a].status().last, last);
 }
 
 #[tokio::test(start_paused = true)]
@@ -197,70 +189,29 @@ async fn promotion_of_a_replaced_disk_can_be_left_to_the_operator() {
 
 #[tokio::test(start_paused = true)]
 async fn another_nodes_directory_is_refused() {
-    for config in [three, format_1] {
-        let mut fleet = Fleet::formed(0, config).await;
-        fleet.kill(2);
-        let disk = fleet.wipe(1);
-        fleet.disks.insert(2, disk);
-        let error = fleet.try_start(2).await.unwrap_err().to_string();
-        assert!(error.starts_with("node 2 was given the storage of node 1;"), "{error}");
-    }
+    let mut fleet = Fleet::formed(0, three).await;
+    fleet.kill(2);
+    let disk = fleet.wipe(1);
+    fleet.disks.insert(2, disk);
+    let error = fleet.try_start(2).await.unwrap_err().to_string();
+    assert!(error.starts_with("node 2 was given the storage of node 1;"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_restored_from_a_copy_is_detected_and_catches_up() {
-    for config in [three, format_1] {
-        let mut fleet = Fleet::formed(0, config).await;
-        let [leader, a, _] = fleet.roles();
-        let copy = fleet.disks[&a].fork();
-        fleet.write(leader).await;
-        pass(1).await;
-        fleet.wipe(a);
-        fleet.disks.insert(a, copy);
-        fleet.start([a]).await;
-        let mut events = fleet[a].events();
-        while !matches!(soon(events.recv()).await.unwrap(), Event::RollbackDetected { .. }) {}
-        fleet.all_hold(2).await;
-        pass(2).await;
-        assert_eq!(fleet[a].status().voter, config(a).format_version == 2);
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn format_1_is_kept_until_the_last_node_is_upgraded() {
-    let mut fleet = Fleet::formed(0, format_1).await;
-    fleet.config = three;
-    for id in 1..=3 {
-        assert_eq!(fleet[1].change_members(Change::new()).await, Err(AdminError::NotUpgraded));
-        if id == 2 {
-            drop(fleet.wipe(id))
-        } else {
-            fleet.kill(id)
-        }
-        fleet.start([id]).await;
-        pass(3).await;
-        fleet.write(id).await;
-    }
-    fleet.start([4]).await;
-    assert_eq!(fleet[1].change_members(Change::new().add_voter(4, "")).await.unwrap().voters().count(), 4);
-    fleet.all_hold(4).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_wrong_start_does_not_lock_the_owner_out_of_a_format_1_directory() {
-    let mut fleet = Fleet::formed(0, format_1).await;
-    (1..=3).for_each(|id| fleet.kill(id));
-    // As release 0.1.0 leaves a follower that has heard only node 1.
-    let mut disk = fleet.wipe(2);
-    let mut hard = disk.recover().unwrap().hard_state;
-    hard.stores = [(1.into(), 1.into())].into();
-    disk.write(&Write { hard_state: Some(hard), ..Write::default() }).unwrap();
-    for (id, starts) in [(1, false), (3, true), (2, true)] {
-        fleet.disks.insert(id, disk);
-        assert_eq!(fleet.try_start(id).await.is_ok(), starts);
-        pass(1).await;
-        disk = fleet.wipe(id);
-    }
+    let mut fleet = Fleet::formed(0, three).await;
+    let [leader, a, _] = fleet.roles();
+    let copy = fleet.disks[&a].fork();
+    fleet.write(leader).await;
+    pass(1).await;
+    fleet.wipe(a);
+    fleet.disks.insert(a, copy);
+    fleet.start([a]).await;
+    let mut events = fleet[a].events();
+    while !matches!(soon(events.recv()).await.unwrap(), Event::RollbackDetected { .. }) {}
+    fleet.all_hold(2).await;
+    pass(2).await;
+    assert!(fleet[a].status().voter);
 }
 
 #[tokio::test(start_paused = true)]

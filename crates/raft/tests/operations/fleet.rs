@@ -8,8 +8,7 @@ use quorate_raft::engine::{BootId, Envelope};
 use quorate_raft::error::StartError;
 use quorate_raft::links::{Inbox, Links, TransportGroups, TransportLinks};
 use quorate_raft::storage::Memory;
-use quorate_raft::wire::Message;
-use quorate_raft::{Config, Node, NodeId, wire};
+use quorate_raft::{Config, Node, NodeId};
 use quorate_transport::MemoryNetwork;
 use quorate_transport::faulty::{Faulty, FaultyConfig};
 
@@ -24,7 +23,7 @@ pub(super) struct Fleet {
     pub(super) queue_bytes: usize,
     /// Nodes whose links implement only the required methods.
     pub(super) plain: Vec<u64>,
-    /// Whether links drop the control messages that release 0.1.1 cannot decode.
+    /// Whether links drop the control messages with a tag of 20 or more, such as the snapshot window.
     pub(super) drops_new_controls: bool,
     boots: u64,
 }
@@ -145,8 +144,8 @@ impl Links for Plain {
     fn start(&self, inbox: Inbox) -> Result<(), StartError> {
         self.0.start(inbox)
     }
-    fn send(&self, to: NodeId, message: Message) {
-        self.0.send(to, message);
+    fn send(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>> {
+        self.0.send(to, Envelope::decode(envelope.encode()).expect("a message decodes"))
     }
     fn stop(&self) {
         self.0.stop();
@@ -165,14 +164,11 @@ impl Links for Watched {
     fn start(&self, inbox: Inbox) -> Result<(), StartError> {
         self.inner.start(inbox)
     }
-    fn send(&self, to: NodeId, message: Message) {
-        self.inner.send(to, message);
-    }
     fn stop(&self) {
         self.inner.stop();
     }
-    fn send_envelope(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>> {
-        let (head, payloads) = wire::encode_envelope(&envelope);
+    fn send(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>> {
+        let (head, payloads) = envelope.encode_parts();
         // The kind follows the header, whose length depends on whether it names the receiver's store.
         if self.drops_new_controls
             && envelope.message().is_none()
@@ -180,7 +176,7 @@ impl Links for Watched {
         {
             return Ok(());
         }
-        self.inner.send_envelope(to, envelope)?;
+        self.inner.send(to, envelope)?;
         self.sent.fetch_add(
             head.len() + payloads.iter().map(|bytes| bytes.len()).sum::<usize>(),
             Ordering::Relaxed,

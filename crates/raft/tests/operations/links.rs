@@ -7,7 +7,6 @@ use quorate_raft::state_machine::Bytes;
 use quorate_transport::faulty::{Faults, LinkQueue};
 
 use super::fleet::{Fleet, pass, three};
-use crate::driver::cluster::config_alone;
 
 fn compacting(id: u64) -> Config {
     let mut config = three(id);
@@ -90,10 +89,9 @@ async fn links_with_only_the_required_methods_run_the_current_protocol() {
         fleet.start(1..=3).await;
         fleet.write(1).await;
         fleet.all_hold(1).await;
-        assert!(has_format(&fleet, (2, 1)));
         fleet[2].transfer_leadership(2).await.unwrap();
 
-        // In format 1, these two would form a second cluster.
+        // These two must not form a second cluster.
         fleet.kill(1);
         for id in [2, 3] {
             fleet.wipe(id);
@@ -104,92 +102,9 @@ async fn links_with_only_the_required_methods_run_the_current_protocol() {
     }
 }
 
-/// Under release 0.1.5, such links had the effect of `format_version = 1`.
-#[tokio::test(start_paused = true)]
-async fn a_rolling_restart_moves_a_group_on_such_links_out_of_format_1() {
-    let mut fleet = Fleet::new(0, |id| {
-        let mut config = three(id);
-        config.format_version = 1;
-        config
-    });
-    fleet.plain = vec![1, 2, 3];
-    fleet.start(1..=3).await;
-    fleet.config = three;
-    for id in 1..=3 {
-        fleet.write(id).await;
-        assert!(has_format(&fleet, (1, 0)));
-        fleet.kill(id);
-        fleet.start([id]).await;
-        pass(5).await;
-        fleet.all_hold(id as usize).await;
-    }
-    assert!(has_format(&fleet, (2, 1)) && fleet.nodes.values().all(|node| node.status().voter));
-    fleet.write(1).await;
-    fleet.all_hold(4).await;
-}
-
-fn has_format(fleet: &Fleet, format: (u8, u8)) -> bool {
-    let mut statuses = fleet.nodes.values().map(|node| node.status());
-    statuses.all(|status| (status.format_version, status.format_revision) == format)
-}
-
-#[tokio::test(start_paused = true)]
-async fn links_without_envelopes_work_in_an_upgraded_cluster() {
-    let mut fleet = Fleet::formed(0, three).await;
-    fleet.plain = vec![2];
-    fleet.kill(2);
-    fleet.start([2]).await;
-    pass(2).await;
-    fleet[2].transfer_leadership(2).await.unwrap();
-    fleet.write(1).await;
-    fleet.all_hold(2).await;
-}
-
-#[cfg(feature = "typed")]
-#[tokio::test(start_paused = true)]
-async fn a_command_that_bincode_would_not_decode_is_refused_before_format_2_1() {
-    use quorate_raft::state_machine::{RestoreError, Typed};
-    use quorate_raft::storage::Memory;
-    use quorate_raft::{Node, ProposeError, StateMachine};
-
-    #[derive(serde::Serialize, serde::Deserialize)]
-    struct Put {
-        #[serde(skip_serializing_if = "Option::is_none")]
-        ttl: Option<u8>,
-        value: Option<Untagged>,
-    }
-    #[derive(serde::Serialize, serde::Deserialize)]
-    #[serde(untagged)]
-    enum Untagged {
-        Number(u8),
-    }
-    struct Echo;
-    impl StateMachine for Echo {
-        type Command = Typed<Put>;
-        type Response = Option<u8>;
-        fn apply(&mut self, batch: Vec<Typed<Put>>) -> Vec<Option<u8>> {
-            batch.iter().map(|put| put.0.ttl).collect()
-        }
-        fn snapshot(&self) -> Bytes {
-            Bytes::new()
-        }
-        fn restore(&mut self, _: Bytes) -> Result<(), RestoreError> {
-            Ok(())
-        }
-    }
-    let transport = std::sync::Arc::new(Fleet::new(0, three).network.join(1.into()));
-    let mut config = config_alone(1);
-    config.format_revision = 0;
-    let node = Node::start(config, Memory::new(1), Echo, transport).await.unwrap();
-    for put in [Put { ttl: None, value: None }, Put { ttl: Some(3), value: Some(Untagged::Number(1)) }] {
-        assert!(matches!(node.propose(put).await, Err(ProposeError::Encode(_))));
-    }
-    assert_eq!(node.propose(Put { ttl: Some(3), value: None }).await, Ok(Some(3)));
-}
-
 #[cfg(feature = "typed")]
 #[test]
-fn a_skipped_field_is_refused_even_if_the_rest_would_decode() {
+fn a_typed_command_with_a_skipped_field_decodes_as_it_was() {
     use quorate_raft::state_machine::{Command, Typed};
     use serde::{Deserialize, Serialize};
 
@@ -211,7 +126,7 @@ fn a_skipped_field_is_refused_even_if_the_rest_would_decode() {
             value: Vec<u8>,
         },
     }
-    // Without `ttl`, these fields decode as key 1 and an empty value.
+    // Without their names, these fields would decode as key 1 and an empty value.
     let operations = |ttl| {
         let put = Put { ttl, key: 0, value: vec![0] };
         [
@@ -220,11 +135,7 @@ fn a_skipped_field_is_refused_even_if_the_rest_would_decode() {
             Op::Inline { ttl, key: put.key, value: put.value },
         ]
     };
-    for operation in operations(None) {
-        let decoded = Typed(operation).encode().and_then(Typed::<Op>::decode);
-        assert!(decoded.as_ref().is_err_and(|error| error.0.contains("`ttl`")), "{decoded:?}");
-    }
-    for operation in operations(Some(3)).map(Typed) {
+    for operation in [None, Some(3)].into_iter().flat_map(operations).map(Typed) {
         assert_eq!(operation.encode().and_then(Typed::decode), Ok(operation));
     }
 }

@@ -182,21 +182,8 @@ async fn another_cluster_and_a_recovered_one_refuse_a_token() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_outlives_the_upgrade_from_format_1() {
-    let mut fleet = Fleet::formed(10, |id| {
-        let mut config = three(id);
-        config.format_version = 1;
-        config
-    })
-    .await;
-    let mut token = fleet[1].read_token();
-    (1..=3).for_each(|id| fleet.kill(id));
-    fleet.config = three;
-    fleet.start([1, 2, 3]).await;
-    fleet.until_voter(2).await;
-    pass(5).await;
-    assert_eq!(fleet[2].status().format_version, 2);
-    assert_eq!(read_at(&fleet[2], &mut token).await, Ok(1));
+async fn a_token_serializes() {
+    let token = Fleet::formed(10, three).await[1].read_token();
     assert_eq!(Typed::<ReadToken>::decode(Typed(token).encode().unwrap()).unwrap().0, token);
 }
 

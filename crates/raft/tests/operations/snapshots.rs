@@ -9,11 +9,11 @@ use tokio::time::Instant;
 use super::fleet::{Fleet, pass, soon, three};
 
 /// 96 chunks in 6 parts, as for 24 MiB with the default sizes.
-fn scaled<const CHUNK: usize, const FORMAT: u8>(id: u64) -> Config {
+fn scaled<const CHUNK: usize>(id: u64) -> Config {
     let mut config = three(id);
     (config.snapshot_after_bytes, config.snapshot_keep_entries) = (96 * CHUNK as u64, 0);
     (config.snapshot_chunk_bytes, config.snapshot_part_bytes) = (CHUNK, 16 * CHUNK);
-    (config.inflight_bytes_max, config.format_version) = (32 * CHUNK, FORMAT);
+    config.inflight_bytes_max = 32 * CHUNK;
     config
 }
 
@@ -50,23 +50,21 @@ async fn catch_up(mut fleet: Fleet, faults: Faults) -> (Duration, f64) {
 
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_takes_a_few_round_trips() {
-    for config in [scaled::<8192, 1>, scaled::<8192, 2>] {
-        let (took, sent) = catch_up(Fleet::new(0, config), distant()).await;
-        assert!(took < Duration::from_secs(1) && sent < 1.2, "{took:?}, {sent}");
-    }
+    let (took, sent) = catch_up(Fleet::new(0, scaled::<8192>), distant()).await;
+    assert!(took < Duration::from_secs(1) && sent < 1.2, "{took:?}, {sent}");
 }
 
 #[tokio::test(start_paused = true)]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 async fn a_snapshot_of_24_mib_takes_under_a_second() {
-    let (took, sent) = catch_up(Fleet::new(0, scaled::<{ 256 << 10 }, 2>), distant()).await;
+    let (took, sent) = catch_up(Fleet::new(0, scaled::<{ 256 << 10 }>), distant()).await;
     println!("{took:?}");
     assert!(took < Duration::from_secs(1) && sent < 1.1, "{took:?}, {sent}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_follower_that_offers_no_window_gets_one_chunk_at_a_time() {
-    let mut fleet = Fleet::new(0, scaled::<8192, 2>);
+    let mut fleet = Fleet::new(0, scaled::<8192>);
     fleet.drops_new_controls = true;
     let (took, sent) = catch_up(fleet, distant()).await;
     assert!((6..8).contains(&took.as_secs()) && sent < 1.2, "{took:?}, {sent}");
@@ -74,10 +72,10 @@ async fn a_follower_that_offers_no_window_gets_one_chunk_at_a_time() {
 
 #[tokio::test(start_paused = true)]
 async fn a_snapshot_survives_loss_duplication_and_reordering() {
-    for (seed, config) in (0..).zip([scaled::<8192, 1>, scaled::<8192, 2>, scaled::<8192, 2>]) {
+    for seed in 0..3 {
         let mut faults = distant();
         (faults.loss, faults.duplication, faults.reordering) = (50_000, 50_000, 200_000);
-        let (took, sent) = catch_up(Fleet::new(seed, config), faults).await;
+        let (took, sent) = catch_up(Fleet::new(seed, scaled::<8192>), faults).await;
         assert!(took < Duration::from_secs(10) && sent < 1.8, "seed {seed}: {took:?}, {sent}");
     }
 }

@@ -40,12 +40,11 @@ impl Peers {
     /// A message under the peer's real header, which names the cluster and the receiver's store.
     pub(super) fn envelope(&self, peer: NodeId, store: StoreId, term: u64, payload: Payload) -> Envelope {
         let last = self.last_message(peer);
-        let (head, _) = wire::encode_envelope(&self.heard[&peer]);
+        let (head, _) = self.heard[&peer].encode_parts();
         let header = head.strip_suffix(&wire::encode(last).0[..]).expect("the message follows the header");
-        assert!(!header.is_empty(), "only format 1 has no header");
         let (body, payloads) = wire::encode(&Message { term, store, standing: last.standing, payload });
         let bytes = Bytes::from([header, &body, &payloads.concat()].concat());
-        wire::decode_envelope(bytes).expect("the envelope is valid")
+        Envelope::decode(bytes).expect("the envelope is valid")
     }
 
     fn last_message(&self, peer: NodeId) -> &Message {

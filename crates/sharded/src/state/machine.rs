@@ -83,7 +83,7 @@ impl<T: Stored> StateMachine for Machine<T> {
     }
 
     fn snapshot_writer(&self) -> SnapshotWriter {
-        self.state.self_describing_snapshot()
+        self.state.snapshot_writer()
     }
 
     fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {

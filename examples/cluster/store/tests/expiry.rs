@@ -127,9 +127,6 @@ proptest! {
         ], 1..8),
         (place, byte) in (any::<proptest::sample::Index>(), 0u8..16),
     ) {
-        for op in &ops {
-            prop_assert_eq!(op.is_format_1(), Batch(vec![op.clone()]).encode().unwrap()[1] <= 6);
-        }
         let batch = Batch(ops);
         let mut bytes = batch.encode().unwrap().to_vec();
         prop_assert_eq!(Batch::decode(bytes.clone().into()).unwrap(), batch);

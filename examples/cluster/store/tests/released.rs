@@ -47,3 +47,24 @@ async fn a_released_directory_keeps_its_keys_and_deadlines() -> Result<(), Box<d
     }
     Ok(())
 }
+
+#[test]
+fn a_directory_in_raft_format_1_is_converted_when_it_is_opened() -> Result<(), Box<dyn std::error::Error>> {
+    let data = releases::since("590fed3").next().ok_or("no release")?;
+    let path = data.path().join("cluster");
+    std::fs::create_dir(&path)?;
+    let metadata = "version=1\ncluster=1\nnodes=3\nfounded=yes\nstore=raft\nlevel=quorum\n";
+    std::fs::write(path.join(crate::directory::FILE), metadata)?;
+    for id in 1..=3 {
+        std::fs::rename(data.path().join(format!("raft-{id}")), path.join(format!("node-{id}")))?;
+    }
+    for _ in 0..2 {
+        let directory = Directory::open(Some(&path), Wanted::default())?;
+        for id in 1..=3 {
+            let replica =
+                quorate_raft::recovery::offline::Replica::read(Log::open(directory.node(id))?, true)?;
+            assert!(!replica.is_format_1 && replica.last.index > 100);
+        }
+    }
+    Ok(())
+}

@@ -16,7 +16,7 @@ use crate::raft::{Answer, OperationId, Seen};
 
 /// How a host drives its state machine.
 pub(super) enum Application {
-    /// Directly, as a driver written for release 0.1.0 does.
+    /// Directly.
     Plain(Registers),
     /// Through the `Applier`, as `Node` does.
     Attached(Box<Applier<Registers>>),
@@ -156,14 +156,11 @@ impl Host {
         Ok(())
     }
 
-    /// Checks that a batch used only the format and the application version that all members have.
+    /// Checks that a batch used only the application version that all members have.
     fn check_versions(&mut self) -> Result<(), Violation> {
         let registers = self.application.registers();
         let (version, observed) = (registers.state.version, registers.shared.lock());
-        let is_early =
-            self.status().format_revision == 0 && observed.executions.iter().any(|it| it.is_self_describing);
         let problem = match observed.wrong_version.clone() {
-            None if is_early => Some("a self-describing command before format 2.1".to_owned()),
             None if version > self.options.version_max() => {
                 Some(format!("version {version}, which a member never ran"))
             }

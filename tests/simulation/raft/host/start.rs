@@ -24,14 +24,8 @@ impl Host {
         let was_wiped = previous.as_ref().is_some_and(|previous| previous.wiped);
         let wipe = options.wipe.is_some_and(|(node, after)| node == id && now >= Time::ZERO + after);
         let mut deployment = options.deployment.borrow_mut();
-        let is_upgraded = deployment.upgraded.contains(&id);
-        let may_lose_disk = if is_upgraded {
-            // Nodes that have heard of a cluster never form another, even if its only log is lost.
-            deployment.with_log.len() > 1
-        } else {
-            // In format 1, a node that has never had a term votes only in the first election.
-            deployment.with_term.iter().filter(|node| **node != id).count() as u64 > options.nodes / 2
-        };
+        // Nodes that have heard of a cluster never form another, even if its only log is lost.
+        let may_lose_disk = deployment.with_log.len() > 1;
         let mut wiped = was_wiped || (wipe && may_lose_disk && previous.is_some());
         let mut lost = previous.as_ref().map(|previous| previous.lost.clone()).unwrap_or_default();
         let held = previous.as_ref().map(|previous| previous.durable().clone());
@@ -66,17 +60,13 @@ impl Host {
         options.features.configure(&mut config, &mut rng);
         if let Some(list) = deployment.edited_lists.get(&id) {
             config = config.members(list.iter().map(|id| (*id, "")));
-        } else if id.get() <= options.nodes && (is_upgraded || !wiped) {
+        } else if id.get() <= options.nodes {
             config = config.members((1..=options.nodes).map(|id| (id, "")));
         }
         let boot = BootId::new(id.get() << 32 | life);
         drop(deployment);
         let mut program = options.program(id);
-        config.format_revision = program.format_revision();
         let (store, seed) = (recovered.store, rng.next_u64());
-        if !is_upgraded {
-            config.format_version = 1;
-        }
         let mut raft = Engine::new(config, recovered, boot, seed, now)
             .map_err(|error| Violation::new("the options are valid", error.to_string()))?;
         let registers = |program: Program| {
@@ -87,7 +77,7 @@ impl Host {
                 database.clone(),
             )
         };
-        let (application, snapshots, resumed) = if is_upgraded && options.features.attached {
+        let (application, snapshots, resumed) = if options.features.attached {
             let refused =
                 |error: String| Violation::new("a database fits its log", format!("n{id}: {error}"));
             let (applier, snapshots) = loop {
@@ -112,7 +102,6 @@ impl Host {
         let mut host = Self {
             id,
             raft,
-            is_upgraded,
             now,
             store,
             lost,

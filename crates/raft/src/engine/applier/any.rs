@@ -70,7 +70,7 @@ impl AnyApplier {
             if stores_each_checkpoint { files.map(AssertUnwindSafe) } else { None };
     }
 
-    /// Binds a database in format 1 to a log's storage. Returns false if it belongs to another.
+    /// Binds a database that has no instance yet to a log's storage. Returns false if it belongs to another.
     pub(crate) fn bind(&mut self, store: StoreId) -> bool {
         self.state.checkpoint.bind(store)
     }
@@ -101,17 +101,18 @@ impl AnyApplier {
     }
 
     pub(crate) fn view_with(&mut self, history: History) -> Result<SnapshotView, ApplyError> {
-        let format_2 = self.state.instance().is_some();
+        // Entries of format 1 leave nothing in the ledger, and their snapshot is read without a header.
+        let is_framed = self.state.instance().is_some();
         let ledger = &mut self.state.checkpoint.ledger;
         self.state.session_file.load(ledger)?;
         let smaller = match history {
             History::Included => None,
             History::Omitted => self.machine.snapshot_without_history(),
         };
-        let state = smaller.unwrap_or_else(|| self.machine.snapshot(ledger.application.is_some()));
+        let state = smaller.unwrap_or_else(|| self.machine.snapshot());
         let state = state.map_err(ApplyError::database)?;
-        let writer = if format_2 { framing::frame(ledger.clone(), state) } else { state };
-        Ok(SnapshotView { last: self.applied(), format_2, writer })
+        let writer = if is_framed { framing::frame(ledger.clone(), state) } else { state };
+        Ok(SnapshotView { last: self.applied(), is_framed, writer })
     }
 
     pub(crate) fn restore(&mut self, mut snapshot: SnapshotReader) -> Result<(), ApplyError> {
@@ -133,14 +134,14 @@ impl AnyApplier {
     pub(super) fn read(
         &mut self,
         snapshot: &mut dyn Read,
-        is_format_2: bool,
+        is_framed: bool,
         version: Option<u32>,
     ) -> Result<(), ApplyError> {
         let state = &mut self.state;
         let ledger = &mut state.checkpoint.ledger;
         let mut first = Vec::new();
         let mut author = None;
-        if is_format_2 {
+        if is_framed {
             let header = framing::read_header(snapshot).map_err(RestoreError::from);
             let header = header.map_err(ApplyError::machine)?;
             *ledger = header.ledger;

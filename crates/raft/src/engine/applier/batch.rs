@@ -103,13 +103,7 @@ impl<S: StateMachine> Machine<S> {
             return Err(wrong_count(responses.len(), count));
         }
         let ledger = &mut state.checkpoint.ledger;
-        let encode = match &self.codec {
-            Some(codec) if ledger.application.is_some() => {
-                Some(codec.encode_self_describing.unwrap_or(codec.encode))
-            }
-            Some(codec) => Some(codec.encode),
-            None => None,
-        };
+        let encode = self.codec.as_ref().map(|codec| codec.encode);
         for (position, RequestId { session, sequence }) in pending.requests.drain(..) {
             let index = pending.contexts[position].index;
             let encoded = state.poison.guard((index, index), || encode?(&responses[position]).ok())?;

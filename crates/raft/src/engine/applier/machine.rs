@@ -30,8 +30,8 @@ pub(crate) trait AnyMachine: Send + Sync {
     fn facts(&mut self) -> Facts;
     fn uses_time(&self) -> bool;
     fn digest(&mut self) -> io::Result<Option<u64>>;
-    /// The state at this moment. `is_self_describing` selects the encoding of format 2.1.
-    fn snapshot(&mut self, is_self_describing: bool) -> io::Result<SnapshotWriter>;
+    /// The state at this moment.
+    fn snapshot(&mut self) -> io::Result<SnapshotWriter>;
     /// `None` if the state has no history to leave out.
     fn snapshot_without_history(&self) -> Option<io::Result<SnapshotWriter>>;
     /// Replaces the state. A state machine in memory notes the fields that it drops in `dropped`.
@@ -39,7 +39,7 @@ pub(crate) trait AnyMachine: Send + Sync {
     /// Reports to the interceptor that the state is now the snapshot of this index.
     fn note_restored(&self, index: Index);
     fn migrate(&mut self, versions: RangeInclusive<u32>, context: &ApplyContext) -> io::Result<()>;
-    /// Converts the sessions' stored responses to the encoding of format 2.1.
+    /// Converts the sessions' stored responses from bincode.
     fn convert_responses(&self, ledger: &mut Ledger);
 
     fn checkpoint(&mut self) -> io::Result<Option<Checkpoint>>;
@@ -153,10 +153,9 @@ impl<S: StateMachine> AnyMachine for Machine<S> {
         }
     }
 
-    fn snapshot(&mut self, is_self_describing: bool) -> io::Result<SnapshotWriter> {
+    fn snapshot(&mut self) -> io::Result<SnapshotWriter> {
         match self.inner.as_disk() {
             Some(disk) => disk.snapshot(),
-            None if is_self_describing => Ok(self.inner.self_describing_snapshot()),
             None => Ok(self.inner.snapshot_writer()),
         }
     }
@@ -190,7 +189,7 @@ impl<S: StateMachine> AnyMachine for Machine<S> {
     }
 
     fn convert_responses(&self, ledger: &mut Ledger) {
-        if let Some(ResponseCodec { encode_self_describing: Some(encode), decode, .. }) = &self.codec {
+        if let Some(ResponseCodec { encode, decode, reads_bincode: true }) = &self.codec {
             ledger.convert_responses(&|bytes| encode(&decode(bytes).ok()?).ok());
         }
     }

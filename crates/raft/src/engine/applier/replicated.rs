@@ -78,7 +78,7 @@ impl ApplyState {
         self.checkpoint.applied
     }
 
-    /// The cluster instance that the state belongs to. `None` in format 1.
+    /// The cluster instance that the state belongs to. `None` while it replays entries of format 1.
     #[inline]
     pub(crate) fn instance(&self) -> Option<Instance> {
         self.checkpoint.instance

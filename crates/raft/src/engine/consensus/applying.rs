@@ -45,8 +45,8 @@ impl Applying {
         if index == 0 {
             return ReadToken::default();
         }
-        // A recovered cluster replays entries of its predecessor. In an upgrade from format 1, only the
-        // committed configuration is sure to name the instance.
+        // A recovered cluster replays entries of its predecessor. A converted cluster's first entries have no
+        // instance, as in the tokens that were issued for them.
         let own = state.identity().instance.filter(|instance| !instance.is_upgraded());
         ReadToken { instance: own.or_else(|| state.log.configuration_at(index).instance), index }
     }

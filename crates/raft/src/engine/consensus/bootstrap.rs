@@ -17,8 +17,7 @@ use crate::types::membership::{Configuration, Goal};
 /// Whether this node may take part in forming a cluster: it is empty, has initial members, and has seen no
 /// cluster.
 pub(crate) fn is_allowed(state: &State) -> bool {
-    let configured = state.config.bootstrap.is_some() && state.config.format_version >= 2;
-    configured && state.log.last() == 0 && !state.identity().joining
+    state.config.bootstrap.is_some() && state.log.last() == 0 && !state.identity().joining
 }
 
 /// With a seed: whether this node starts the first election. That needs all votes, so two candidates would
@@ -96,12 +95,12 @@ pub(super) fn form_cluster(state: &mut State, hooks: &impl Hooks, votes: &BTreeM
 
     let instance = Instance::fresh(state.unique());
     let revision = hooks.first_revision(state, votes);
-    append_first_configuration(state, Configuration { revision, ..first }, instance, votes);
+    append_first_configuration(state, Configuration { revision: Some(revision), ..first }, instance, votes);
     true
 }
 
 /// Names the cluster, and binds each voter to the store from which it has answered.
-pub(crate) fn append_first_configuration(
+fn append_first_configuration(
     state: &mut State,
     mut first: Configuration,
     instance: Instance,

@@ -2,33 +2,24 @@
 
 use quorate_core::{NodeId, StoreId};
 
-use super::election::Campaign;
+use super::election::{Campaign, VoteRequest};
 use super::replication::{self, Chunk, follower};
 use super::state::Flags;
 use super::{Consensus, Hooks, State, TERM_MAX};
 use crate::types::envelope::{Header, Pulse};
 use crate::types::message::{Message, Payload};
 
-/// The sender of a message that is not a leader's.
-#[derive(Clone, Copy)]
-struct Peer {
-    node: NodeId,
-    store: StoreId,
-    /// Whether its votes and acknowledgements may count towards a quorum.
-    counts: bool,
-}
-
 impl Consensus {
-    /// Handles a Raft message from a node of this cluster. A message in format 1 has no header.
+    /// Handles a Raft message from a node of this cluster.
     pub(crate) fn receive(
         &mut self,
         state: &mut State,
         hooks: &mut impl Hooks,
         from: NodeId,
-        header: Option<Header>,
+        header: &Header,
         message: Message,
     ) {
-        let Message { term, store, standing, payload } = message;
+        let Message { term, store, payload, .. } = message;
         if term >= TERM_MAX {
             return state.refuse(from, "a term that is out of range");
         }
@@ -37,15 +28,12 @@ impl Consensus {
         match payload {
             // A PreVote names a term that its sender has not entered.
             Payload::PreVote { last } => {
-                // In format 1, the question records the store of a peer that is heard for the first time.
-                hooks.may_count(state, from, store, standing);
-                let request = hooks.vote_request(state, from, store, last, header);
+                let request = VoteRequest { candidate: from, store, last };
                 return self.election.pre_vote_requested(state, request, term);
             }
             Payload::Vote { last } => {
-                let request = hooks.vote_request(state, from, store, last, header);
-                let is_transfer = header.is_some_and(|header| header.transfer);
-                if self.election.ignores(state, request, is_transfer) {
+                let request = VoteRequest { candidate: from, store, last };
+                if self.election.ignores(state, request, header.transfer) {
                     return;
                 }
             }
@@ -55,18 +43,17 @@ impl Consensus {
             self.adopt_term(state, hooks, term);
         }
 
-        let counts = hooks.may_count(state, from, store, standing);
         if let Payload::PreVoteReply { round, granted } = payload {
             // The round identifies the campaign. The sender's own term may be older.
-            if granted && counts && self.election.pre_vote_granted(state, from, store, round) {
+            if granted && self.election.pre_vote_granted(state, from, store, round) {
                 self.campaign(state, hooks, Campaign::Timeout);
             }
         } else if term < state.term() {
             answer_stale(state, from, header, &payload);
         } else if !is_from_leader(&payload) {
-            self.peer_message(state, hooks, Peer { node: from, store, counts }, header, payload);
+            self.peer_message(state, hooks, from, store, header, payload);
         } else if self.follow(state, hooks, from) {
-            hooks.leader_heard(state, &header.unwrap_or_default());
+            hooks.leader_heard(state, header);
             self.leader_message(state, hooks, from, header, payload);
         }
     }
@@ -77,7 +64,7 @@ impl Consensus {
         state: &mut State,
         hooks: &mut impl Hooks,
         from: NodeId,
-        header: Option<Header>,
+        header: &Header,
         payload: Payload,
     ) {
         debug_assert_eq!(state.leader(), Some(from), "only the term's leader changes a follower's log");
@@ -87,9 +74,9 @@ impl Consensus {
             }
             Payload::Commit { id } => follower::commit_received(state, id),
             Payload::Heartbeat { commit, round } => {
-                hooks.heartbeat_received(state, from, header, commit);
+                hooks.heartbeat_received(state, from);
                 follower::commit_received(state, commit);
-                let lease_ms = self.election.grant_lease(state, header.map_or(0, |header| header.lease_ms));
+                let lease_ms = self.election.grant_lease(state, header.lease_ms);
                 follower::answer_heartbeat(state, from, round, reply_flags(header, lease_ms));
             }
             Payload::Snapshot { meta, total, offset, data } => {
@@ -107,8 +94,9 @@ impl Consensus {
         &mut self,
         state: &mut State,
         hooks: &mut impl Hooks,
-        Peer { node: from, store, counts }: Peer,
-        header: Option<Header>,
+        from: NodeId,
+        store: StoreId,
+        header: &Header,
         payload: Payload,
     ) {
         // A follower's reply also shows that it is reachable. Only its leader handles it.
@@ -119,7 +107,7 @@ impl Consensus {
                 | Payload::HeartbeatReply { .. }
                 | Payload::SnapshotReply { .. }
         );
-        if is_follower_reply && !replication::peer_heard(state, from, store, counts) {
+        if is_follower_reply && !replication::peer_heard(state, from, store) {
             return;
         }
         match payload {
@@ -128,7 +116,7 @@ impl Consensus {
                 replication::append_rejected(state, from, previous, hint);
             }
             Payload::HeartbeatReply { round, last } => {
-                let lease_ms = header.map_or(0, |header| header.lease_ms);
+                let lease_ms = header.lease_ms;
                 if self.replication.heartbeat_answered(state, hooks, from, round, last, lease_ms) {
                     self.reads.finish_round(state);
                 }
@@ -140,7 +128,7 @@ impl Consensus {
                 }
             }
             Payload::Vote { last } => {
-                let request = hooks.vote_request(state, from, store, last, header);
+                let request = VoteRequest { candidate: from, store, last };
                 let granted = self.election.vote_requested(state, request);
                 if granted {
                     hooks.vote_granted(state, from);
@@ -148,7 +136,7 @@ impl Consensus {
                 // A node that forgot its vote in a crash could vote twice in this term.
                 state.send_after_hard_state(from, Payload::VoteReply { granted });
             }
-            Payload::VoteReply { granted: true } if counts => {
+            Payload::VoteReply { granted: true } => {
                 let has_won = self.election.vote_granted(state, from, store);
                 if has_won {
                     self.lead(state, hooks);
@@ -178,7 +166,7 @@ pub(crate) fn is_from_leader(payload: &Payload) -> bool {
 }
 
 /// Tells a deposed leader or a stale candidate the newer term, and drops other late messages.
-fn answer_stale(state: &mut State, from: NodeId, header: Option<Header>, payload: &Payload) {
+fn answer_stale(state: &mut State, from: NodeId, header: &Header, payload: &Payload) {
     if is_from_leader(payload) && !matches!(payload, Payload::Commit { .. }) {
         follower::answer_heartbeat(state, from, 0, reply_flags(header, 0));
     } else if let Payload::Vote { .. } = payload {
@@ -187,7 +175,7 @@ fn answer_stale(state: &mut State, from: NodeId, header: Option<Header>, payload
 }
 
 /// If the links may delay a heartbeat, they may delay its reply too.
-fn reply_flags(request: Option<Header>, lease_ms: u32) -> Flags {
-    let pulse = request.map_or(Pulse::None, |header| header.pulse.min(Pulse::Periodic));
+fn reply_flags(request: &Header, lease_ms: u32) -> Flags {
+    let pulse = request.pulse.min(Pulse::Periodic);
     Flags { lease_ms, pulse, ..Flags::default() }
 }

@@ -68,12 +68,6 @@ pub(crate) struct VoteRequest {
     pub(crate) store: StoreId,
     /// The last entry of the candidate's log.
     pub(crate) last: EntryId,
-    /// Whether this node may vote for the candidate at all. It is always true in wire format 2. In format 1,
-    /// this node must be a voter, and the candidate must not have changed its store.
-    pub(crate) is_admitted: bool,
-    /// Whether an admitted candidate is known to have the same store as in its earlier requests. Only format
-    /// 1 checks that.
-    pub(crate) has_known_store: bool,
 }
 
 impl VoteRequest {
@@ -86,10 +80,9 @@ impl VoteRequest {
         self.last >= state.log.last_id()
     }
 
-    /// The conditions that the paper lacks: the checks of format 1, and agreement on the members of a new
-    /// cluster.
+    /// The condition that the paper lacks: agreement on the members of a new cluster.
     fn is_eligible(&self, state: &State) -> bool {
-        self.is_admitted && bootstrap::may_vote(state, self.candidate, self.last)
+        bootstrap::may_vote(state, self.candidate, self.last)
     }
 }
 
@@ -260,16 +253,13 @@ impl Election {
     /// A change to the rule may also concern [`ignores`](Self::ignores), which drops some requests before
     /// they get here, and [`pre_vote_requested`](Self::pre_vote_requested), which predicts this answer.
     pub(super) fn vote_requested(&mut self, state: &mut State, request: VoteRequest) -> bool {
-        // A repeated request is granted again, but the stored vote names only a node, which may be asking
-        // from another disk.
-        let is_free =
-            state.hard().vote.is_none_or(|vote| vote == request.candidate && request.has_known_store);
+        // A repeated request is refused too. The stored vote names only a node, which may now be asking from
+        // another disk.
+        let is_free = state.hard().vote.is_none();
         let is_up_to_date = request.is_up_to_date(state);
         let granted = is_free && request.is_eligible(state) && state.leader().is_none() && is_up_to_date;
         if granted {
-            if state.hard().vote.is_none() {
-                state.vote_for(request.candidate);
-            }
+            state.vote_for(request.candidate);
             self.has_formed_cluster |= request.last.index == 0;
             // The candidate gets time to win. A refusal leaves the timer alone, so that a node with a better
             // log still campaigns.

@@ -5,11 +5,9 @@ use std::collections::BTreeMap;
 
 use quorate_core::{NodeId, StoreId};
 
-use super::election::VoteRequest;
 use super::{Consensus, State};
 use crate::engine::ReadLevel;
-use crate::storage::Standing;
-use crate::types::entry::{Entry, EntryId, Index};
+use crate::types::entry::{Entry, Index};
 use crate::types::envelope::Header;
 use crate::types::error::ReadError;
 use crate::types::membership::{Members, Revision};
@@ -39,24 +37,11 @@ pub(crate) trait Hooks {
     /// Why a read must fail instead of running, if it must.
     fn read_refusal(&self, state: &State, level: ReadLevel) -> Option<ReadError>;
 
-    /// May a peer's votes and acknowledgements count towards a quorum? Only format 1 says no.
-    fn may_count(&self, state: &mut State, from: NodeId, store: StoreId, standing: Standing) -> bool;
-
-    /// What does a `Vote` or `PreVote` message ask for, in the sender's format?
-    fn vote_request(
-        &self,
-        state: &State,
-        candidate: NodeId,
-        store: StoreId,
-        last: EntryId,
-        header: Option<Header>,
-    ) -> VoteRequest;
-
     /// From which index on does this node need a leader's snapshot, although its log has the entries?
     fn rebuild_from(&self) -> Option<Index>;
 
-    /// With which format and application version do these voters start a cluster?
-    fn first_revision(&self, state: &State, voters: &BTreeMap<NodeId, StoreId>) -> Option<Revision>;
+    /// With which application version do these voters start a cluster?
+    fn first_revision(&self, state: &State, voters: &BTreeMap<NodeId, StoreId>) -> Revision;
 
     /// Which member list answers an operator's call?
     fn members(&self, state: &State) -> Members;
@@ -85,13 +70,7 @@ pub(crate) trait Hooks {
     fn leader_heard(&mut self, state: &mut State, header: &Header);
 
     /// That message is a heartbeat.
-    fn heartbeat_received(
-        &mut self,
-        state: &mut State,
-        leader: NodeId,
-        header: Option<Header>,
-        commit: EntryId,
-    );
+    fn heartbeat_received(&mut self, state: &mut State, leader: NodeId);
 
     /// The leader has committed this index, which this node's log may lack.
     fn leader_has_committed(&mut self, index: Index);

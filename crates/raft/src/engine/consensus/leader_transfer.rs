@@ -129,12 +129,9 @@ pub(crate) fn successor(state: &State) -> Option<NodeId> {
     able.max_by_key(|(_, peer)| (!peer.is_absent(state), peer.matched, peer.heard)).map(|(node, _)| *node)
 }
 
-/// Whether a peer is a voter that has caught up and is not damaged. Format 1 has no transfers.
+/// Whether a peer is a voter that has caught up and is not damaged.
 fn can_lead(state: &State, leadership: &Leadership, node: NodeId, peer: &Progress) -> bool {
     let current = state.configuration();
     let is_voter = peer.store.is_some_and(|store| current.binds(&current.voters, node, store));
-    !current.is_format_1()
-        && is_voter
-        && peer.damaged_until <= state.now
-        && leadership.is_caught_up(state, peer)
+    is_voter && peer.damaged_until <= state.now && leadership.is_caught_up(state, peer)
 }

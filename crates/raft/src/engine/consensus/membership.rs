@@ -36,7 +36,7 @@ pub(crate) fn record_goals(state: &mut State, transfer: &LeaderTransfer, next: C
     let follows = next.version == current.version && next.instance == current.instance;
     // Only `take_next_step` changes the voters.
     let same_voters = next.voters == current.voters && !next.is_joint() && !current.is_joint();
-    let is_accepted = follows && same_voters && !current.is_format_1() && may_reconfigure(state, transfer);
+    let is_accepted = follows && same_voters && may_reconfigure(state, transfer);
     if is_accepted {
         append_configuration(state, next);
     }

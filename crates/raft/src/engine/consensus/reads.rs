@@ -143,7 +143,7 @@ impl Reads {
         let boot = state.boot;
         let sequence = self.sequence;
         let accept_lease = self.asked.iter().all(|read| read.level == ReadLevel::Lease);
-        if accept_lease && !state.log.committed_configuration().is_format_1() {
+        if accept_lease {
             state.send_control(leader, Control::LeaseRead { boot, sequence });
         } else {
             state.send(leader, Payload::ReadIndex { boot, sequence });

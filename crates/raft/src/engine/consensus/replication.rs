@@ -189,14 +189,14 @@ impl Replication {
     pub(crate) fn hash(&self, state: &State, hasher: &mut impl Hasher) {
         let Some(leadership) = state.leadership() else { return };
         for (node, peer) in leadership.peers.iter() {
-            (node, peer.matched, peer.next, peer.round, peer.counts).hash(hasher);
+            (node, peer.matched, peer.next, peer.round, peer.store.is_some()).hash(hasher);
         }
         self.round.hash(hasher);
     }
 }
 
 /// Notes a peer's reply. Returns false if this node is not the leader or the sender is not a peer.
-pub(super) fn peer_heard(state: &mut State, from: NodeId, store: StoreId, counts: bool) -> bool {
+pub(super) fn peer_heard(state: &mut State, from: NodeId, store: StoreId) -> bool {
     let now = state.now;
     let last = state.log.last();
     let Some(peer) = peer(state, from) else { return false };
@@ -206,7 +206,6 @@ pub(super) fn peer_heard(state: &mut State, from: NodeId, store: StoreId, counts
     }
     let is_new = peer.store != Some(store);
     peer.store = Some(store);
-    peer.counts = counts;
     peer.heard = Some(now);
     peer.first_heard.get_or_insert(now);
     if !is_new {

@@ -20,7 +20,7 @@ pub(crate) use self::messages::Flags;
 use self::outbox::Outbox;
 use super::replication::Leadership;
 use crate::engine::{EngineOutput, Event, Output, RoleKind};
-use crate::storage::{HardState, Recovered, Snapshot, SnapshotMeta, Standing, WriteId};
+use crate::storage::{HardState, Recovered, Snapshot, SnapshotMeta, WriteId};
 use crate::types::config::Config;
 use crate::types::entry::{Entry, EntryId, EntryPayload, Index, Term};
 use crate::types::error::{ConfigError, Misconfiguration};
@@ -192,25 +192,9 @@ impl State {
         self.outbox.hard_state(&self.hard);
     }
 
-    /// Records whether this disk may vote in format 1.
-    pub(crate) fn set_standing(&mut self, standing: Standing) {
-        self.hard.standing = standing;
-        self.outbox.hard_state(&self.hard);
-    }
-
     /// Stages a write that changes nothing, to show that the disk works.
     pub(crate) fn rewrite_hard_state(&mut self) {
         self.outbox.note_in_hard_state(&self.hard);
-    }
-
-    /// Records a format 1 voter's store, unless one is known. Returns whether the record names this store.
-    pub(crate) fn trust_first_store(&mut self, node: NodeId, store: StoreId) -> bool {
-        if let Some(known) = self.hard.stores.get(&node) {
-            return *known == store;
-        }
-        self.hard.stores.insert(node, store);
-        self.outbox.note_in_hard_state(&self.hard);
-        true
     }
 
     pub(crate) fn role(&self) -> RoleKind {
@@ -270,22 +254,11 @@ impl State {
     /// Whether the configuration gives this node a vote on its present store.
     pub(crate) fn has_vote_in(&self, configuration: &Configuration) -> bool {
         configuration.has_vote(self.config.node, self.store())
-            && (!configuration.is_format_1() || self.hard.standing == Standing::Voter)
     }
 
     /// The store that may vote for a node.
     pub(crate) fn bound_store(&self, node: NodeId) -> Option<StoreId> {
-        let configuration = self.configuration();
-        if configuration.is_format_1() {
-            return self.hard.stores.get(&node).copied();
-        }
-        configuration.voters.get(node).copied().flatten()
-    }
-
-    /// The store that a node had in format 1.
-    pub(crate) fn format_1_store(&self, node: NodeId) -> Option<StoreId> {
-        let recorded = self.configuration().format_1_stores.get(node).copied().flatten();
-        recorded.or_else(|| self.hard.stores.get(&node).copied())
+        self.configuration().voters.get(node).copied().flatten()
     }
 
     /// Whether a restore or forced recovery made this cluster, and it has never had a leader.

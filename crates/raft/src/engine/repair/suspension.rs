@@ -35,7 +35,7 @@ impl Suspension {
     /// Notes a message's sender, and returns whether the engine handles the message.
     pub(super) fn admit(&mut self, state: &State, from: NodeId, envelope: &Envelope) -> bool {
         let (header, is_handled) = match &envelope.0 {
-            Contents::Raft(header, _) => (header.unwrap_or_default(), false),
+            Contents::Raft(header, _) => (*header, false),
             Contents::Control(header, message) => {
                 (*header, matches!(message.control, Control::Hello(_) | Control::Repair(_)))
             }

@@ -91,7 +91,7 @@ impl Survey {
     fn store_of(&self, state: &State, node: NodeId, term: Term) -> Result<StoreId, &'static str> {
         let current = state.configuration();
         Err(match self.answers.get(&node) {
-            None => "does not answer (it is down, cut off, has a stalled disk or runs release 0.1.2)",
+            None => "does not answer (it is down, cut off or has a stalled disk)",
             Some(Err(Obstacle::Unhealthy)) => "is not healthy",
             Some(Err(Obstacle::Changing)) => "is in a membership change",
             Some(Err(Obstacle::Reserving | Obstacle::Stopping)) => "is about to stop",

@@ -73,7 +73,7 @@ impl Verification {
                 self.has_no_match |= self.is_unconfirmed && message == Comparison::Unmatched(index);
                 self.startup = Startup::Done;
                 state.dirty = true;
-                // A leader of release 0.1.5 can give this answer while it reports a dispute.
+                // A leader of the previous release can give this answer while it reports a dispute.
                 if index == 0 && self.next_dispute_check <= state.now {
                     self.end_dispute(state);
                 }

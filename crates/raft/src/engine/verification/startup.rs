@@ -1,7 +1,7 @@
 //! A node that starts with data holds its calls until the leader has compared its state.
 //!
 //! The state may have diverged while no digest covered it. The wait ends without a verdict if the leader
-//! ignores the requests, as one of release 0.1.2 does, or if several rounds decide nothing. The heartbeats
+//! leaves the requests unanswered, or if several rounds decide nothing. The heartbeats
 //! drive it, so it needs no timer.
 
 use std::time::Duration;

@@ -171,7 +171,7 @@ impl quorate_driver::Storage<RaftHost> for Disk {
                 let (to, envelope) = *acknowledgement;
                 if let Some(links) = self.links.upgrade() {
                     // A refusal counts as message loss.
-                    let _ = links.send_envelope(to, envelope);
+                    let _ = links.send(to, envelope);
                 }
             }
         }

@@ -31,8 +31,6 @@ pub trait Source {
 
     /// Notes how far the state has come, for [`Subscription::progress`](crate::feed::Subscription::progress).
     /// It wakes no subscriber, and only the latest is kept, so replicas may emit it for different commands.
-    ///
-    /// A client of release 0.1.2 receives it as an ordinary event.
     fn emit_progress(context: &ApplyContext, event: &Self::Event) {
         emit(context, None, event, true);
     }

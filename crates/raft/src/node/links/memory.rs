@@ -9,7 +9,6 @@ use quorate_core::NodeId;
 use super::{Inbox, Links};
 use crate::types::envelope::Envelope;
 use crate::types::error::StartError;
-use crate::types::message::Message;
 
 /// An in-process network for tests and benchmarks. Clones share the network.
 ///
@@ -122,15 +121,11 @@ impl Links for MemoryLinks {
         Ok(())
     }
 
-    fn send(&self, to: NodeId, message: Message) {
-        let _ = self.send_envelope(to, message.into());
-    }
-
     fn sends_from_any_thread(&self) -> bool {
         true
     }
 
-    fn send_envelope(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>> {
+    fn send(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>> {
         let mut table = self.hub.lock();
         table.sent += 1;
         let lost = table.isolated.contains(&self.node)
@@ -140,7 +135,7 @@ impl Links for MemoryLinks {
         drop(table);
         if let Some(inbox) = inbox {
             // A full inbox counts as message loss.
-            let _ = inbox.deliver_envelope(self.node, envelope);
+            let _ = inbox.deliver(self.node, envelope);
         }
         Ok(())
     }

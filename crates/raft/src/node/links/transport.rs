@@ -15,13 +15,13 @@ use quorate_transport::{Body, Incoming, Lane, ProtocolId, SendError, Status, Sta
 use tokio::task::JoinSet;
 
 use super::heartbeats::{self, Heartbeats};
-use super::{Inbox, Links, strangers, tunnel};
+use super::{Inbox, Links, strangers};
 use crate::engine::EngineInput;
 use crate::types::config::Config;
 use crate::types::envelope::{Envelope, Pulse};
 use crate::types::error::StartError;
-use crate::types::message::{Message, Payload};
-use crate::types::wire::{self, WireError};
+use crate::types::message::Payload;
+use crate::types::wire::WireError;
 
 /// The transport protocol ID of Raft messages, in both formats.
 pub const RAFT_PROTOCOL: ProtocolId = ProtocolId::new(0x0001);
@@ -261,23 +261,18 @@ impl Links for TransportLinks {
         }
     }
 
-    fn send(&self, to: NodeId, message: Message) {
-        // The lane depends on the contents. A heartbeat must not wait behind appends.
-        let _ = self.send_envelope(to, tunnel::unpack(message.into()));
-    }
-
     fn sends_from_any_thread(&self) -> bool {
         true
     }
 
-    fn send_envelope(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>> {
+    fn send(&self, to: NodeId, envelope: Envelope) -> Result<(), Box<Envelope>> {
         let lane = match envelope.message() {
             Some(message) => lane(&message.payload),
             // These hold commands, which must not delay heartbeats.
             None if envelope.transcoding().is_some() => Lane::Normal,
             None => Lane::Control,
         };
-        let (header, slices) = wire::encode_envelope(&envelope);
+        let (header, slices) = envelope.encode_parts();
         let groups = &self.groups.0;
         if envelope.pulse() != Pulse::None && groups.coalesces.load(Ordering::Relaxed) {
             if let Some(full_batch) = groups.router.heartbeats.push(to, self.group, &header) {
@@ -386,7 +381,7 @@ impl Router {
     fn route(&self, from: NodeId, group: u64, body: Bytes) -> Result<(), WireError> {
         if let Some(inbox) = self.inbox(group) {
             // A full inbox counts as message loss.
-            let _ = inbox.deliver_envelope(from, wire::decode_envelope(body)?);
+            let _ = inbox.deliver(from, Envelope::decode(body)?);
         }
         Ok(())
     }

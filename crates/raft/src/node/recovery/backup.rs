@@ -46,8 +46,8 @@ impl Backup {
         self.last
     }
 
-    /// The name of the service of `quorate::Cluster` whose data this is. Other backups, and those of release
-    /// 0.1.3, have none.
+    /// The name of the service of `quorate::Cluster` whose data this is. Other backups have none, and an
+    /// old one may lack it.
     pub fn service(&self) -> Option<&str> {
         self.service.as_deref()
     }

@@ -12,6 +12,7 @@ pub use super::skip::skip;
 use super::stream::Chunks;
 pub use super::stream::restore_file;
 use super::{Backup, RecoveryError, configuration};
+use crate::engine::compat::format_1::is_format_1;
 use crate::engine::streams::Snapshots;
 use crate::engine::{ApplyError, application_version_of, recorded_poison};
 use crate::storage::streams::SESSIONS_PREFIX;
@@ -30,6 +31,8 @@ pub struct Replica {
     pub node: Option<NodeId>,
     /// The cluster instance that wrote the entries. Format 1 has none.
     pub instance: Option<u64>,
+    /// No node starts on it before a conversion.
+    pub is_format_1: bool,
     pub name: Option<ClusterId>,
     /// The identity names a newer instance than the log, as after an interrupted recovery.
     pub is_ahead_of_log: bool,
@@ -75,9 +78,9 @@ impl Replica {
         let bound = sets.iter().filter_map(|voters| *voters.get(node?)?);
         let mut differences = bound.map(|store| store.get() ^ identity.store(recovered.store).get());
         let tag = differences.find(|bits| *bits as u64 == 0).map(|bits| (bits >> 64) as u64);
-        let is_voter = match configuration.is_format_1() {
-            true => recovered.last > 0 && recovered.hard_state.standing == Standing::Voter,
-            false => tag.is_some(),
+        let is_voter = match configuration.has_instance() {
+            true => tag.is_some(),
+            false => recovered.last > 0 && recovered.hard_state.standing == Standing::Voter,
         };
         let record = node.and_then(|node| configuration.members.get(node));
         let members = configuration
@@ -87,6 +90,7 @@ impl Replica {
         Ok(Self {
             node,
             instance: configuration.instance.map(number),
+            is_format_1: is_format_1(&recovered),
             name: identity.name,
             is_ahead_of_log: identity.instance != configuration.instance,
             term: recovered.hard_state.term,
@@ -124,7 +128,7 @@ impl Replica {
 
     /// Refuses a node that cannot have written this state.
     pub fn check_owner(&self, node: NodeId) -> Result<(), Misconfiguration> {
-        Identity::check_owner(&self.recovered, node).map(drop)
+        Identity::check_owner(&self.recovered, node)
     }
 
     /// Checks that a database with this checkpoint and the log together hold the whole state, as a start

@@ -54,7 +54,7 @@ fn lower_size_limits(
 
 /// Checks that an empty node could store its cluster's first configuration.
 pub(super) fn check_first_configuration(config: &Config) -> Result<(), StartError> {
-    let Some(first) = config.bootstrap.as_ref().filter(|_| config.format_version >= 2) else { return Ok(()) };
+    let Some(first) = &config.bootstrap else { return Ok(()) };
     let addresses: usize = config.addresses.values().map(String::len).sum();
     let bytes = Configuration::of_voters(first).stored_bytes_max() + addresses;
     if bytes <= config.configuration_bytes_max {

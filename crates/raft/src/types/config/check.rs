@@ -64,10 +64,6 @@ impl From<Violation> for InvalidConfig {
 
 pub(super) fn check(config: &Config) -> Result<(), Violation> {
     check_members(config)?;
-    let version = config.format_version;
-    let revision = config.format_revision;
-    Rule::new("must be 1 or 2", "1 or 2").require(matches!(version, 1 | 2), "format_version", version)?;
-    Rule::new("must be 0 or 1", "0 or 1").require(revision <= 1, "format_revision", revision)?;
     check_timing(config)?;
     if let Some(seed) = &config.seed {
         check_seed(config, seed)?;
@@ -138,7 +134,6 @@ fn check_seed(config: &Config, seed: &Seed) -> Result<(), Violation> {
     let has_list = config.bootstrap.is_some() || !config.addresses.is_empty();
     let hour = Duration::from_secs(3600);
     require!("addresses", config.addresses, "empty with a seed, as must `bootstrap`", !has_list);
-    require!("format_version", config.format_version, "2 with a seed", config.format_version == 2);
     require!("sleep_after", config.sleep_after, "absent with a seed", config.sleep_after.is_none());
     let are_names = (1..=32).contains(&addresses.len()) && addresses.iter().all(is_text);
     require!("seed.addresses", addresses, "1 to 32 names or addresses of up to 255 bytes", are_names);

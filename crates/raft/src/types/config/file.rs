@@ -28,10 +28,13 @@ serde_config! {
         members: Option<Vec<Member>>,
         bootstrap: Option<Vec<NodeId>>,
         addresses: Option<Vec<Member>>,
-        // Ignored on loading. Without it, release 0.1.5 lets an empty majority form a cluster.
+        // Ignored on loading. Without it, the previous release lets an empty majority form a cluster.
         bootstrap_requires_all: Option<bool>,
-        // Ignored on loading. Without it, release 0.1.5 lets a replica serve that a majority contradicts.
+        // Ignored on loading. Without it, the previous release lets a replica serve that a majority contradicts.
         quarantine: Option<bool>,
+        // Ignored on loading. They name the only format that a node runs.
+        format_version: Option<u8>,
+        format_revision: Option<u8>,
     } {
         seed: Option<Seed>,
         group: u64,
@@ -40,8 +43,6 @@ serde_config! {
         promote_replaced_disks: bool,
         #[serde(with = "duration")]
         change_timeout: Duration,
-        format_version: u8,
-        format_revision: u8,
         manual_version_commit: bool,
         #[serde(with = "duration")]
         election_timeout_min: Duration,
@@ -112,6 +113,8 @@ impl Serialize for Config {
             addresses: Some(addresses.collect()),
             bootstrap_requires_all: Some(self.bootstrap.is_some() || !self.addresses.is_empty()),
             quarantine: Some(true),
+            format_version: Some(2),
+            format_revision: Some(1),
             ..File::from_config(self)
         };
         file.serialize(serializer)

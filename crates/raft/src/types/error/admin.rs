@@ -15,12 +15,6 @@ pub enum AdminError {
     /// cluster.
     #[error("not done: {0}")]
     Misconfigured(#[source] Misconfiguration),
-    /// The cluster still uses format 1.
-    #[error(
-        "not done: the cluster still uses format 1; it upgrades once every member is running with \
-         `format_version` 2"
-    )]
-    NotUpgraded,
     /// The precondition of [`Change::if_version`](crate::types::membership::Change::if_version) failed.
     #[error("not done: the membership has version {actual}, not {expected}; read the member list again")]
     #[non_exhaustive]
@@ -73,7 +67,7 @@ pub enum AdminError {
     #[error("not done: node {0} cannot lead because it is a learner or unreachable; choose another voter")]
     CannotLead(NodeId),
     /// No other voter can take over.
-    #[error("not done: no other voter is reachable, caught up and on format 2; check the member list")]
+    #[error("not done: no other voter is reachable and caught up; check the member list")]
     NoSuccessor,
     /// Too many calls are waiting on this node.
     #[error("not done: too many calls are waiting on this node; retry later")]
@@ -116,7 +110,7 @@ pub enum AdminError {
     /// A member has not declared the application version that was to be committed.
     #[error(
         "not done: node {node} has not declared application version {version}; check that it is running the new program, \
-         is healthy and has format 2.1"
+         is healthy"
     )]
     #[non_exhaustive]
     VersionNotDeclared {
@@ -128,7 +122,7 @@ pub enum AdminError {
     /// The replicas are not compared, so it is unknown which of them differ.
     #[error(
         "not done: the replicas are not compared; that needs a state machine with a digest, \
-         `divergence_check_interval` and format 2.1"
+         `divergence_check_interval`"
     )]
     NotCompared,
     /// The replica that was to be kept is quarantined, or was rebuilt while the call waited for the

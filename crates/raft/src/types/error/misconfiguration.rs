@@ -3,6 +3,7 @@
 use quorate_core::{ClusterId, NodeId};
 
 use crate::types::entry::EntryId;
+use crate::types::wire::error::OLDER_PEER;
 
 /// A disagreement between a node, its storage and its peers that an operator must resolve. No data was
 /// deleted.
@@ -168,6 +169,19 @@ pub enum Misconfiguration {
         stored: ClusterId,
         /// The transport's cluster.
         configured: ClusterId,
+    },
+    /// The storage is in format 1, and needs `recovery::convert_format_1`. The node has written nothing.
+    #[error(
+        "this storage is in Raft format 1; stop all members, and run `quorate-admin convert` on their directories (or \
+         call `recovery::convert_format_1`); if the other members are converted already, start this node empty"
+    )]
+    Format1,
+    /// A peer speaks an older protocol than this node does. Its messages are dropped.
+    #[error("node {peer} is refused, because {OLDER_PEER}")]
+    #[non_exhaustive]
+    PeerTooOld {
+        /// The peer.
+        peer: NodeId,
     },
 }
 

@@ -16,7 +16,7 @@ use crate::types::node_map::NodeMap;
 /// The replicated cluster configuration. It takes effect when it is appended (Raft, section 6).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Configuration {
-    /// `None` in format 1, which records no stores and cannot change.
+    /// `None` in an empty log and in an entry of format 1. No store has a vote under such a configuration.
     pub(crate) instance: Option<Instance>,
     /// The index of the entry that holds this configuration.
     pub(crate) version: Index,
@@ -24,7 +24,7 @@ pub(crate) struct Configuration {
     pub(crate) voters: Voters,
     /// The previous voters during joint consensus, otherwise empty.
     pub(crate) outgoing: Voters,
-    /// The members' stores at the upgrade from format 1, to recognize one that missed it.
+    /// The members' stores at the conversion from format 1, by which an interrupted one is resumed.
     pub(crate) format_1_stores: Voters,
     /// Tokens of the latest accepted changes, oldest first. A caller finds its own here.
     pub(crate) changes: Vec<u64>,
@@ -75,7 +75,7 @@ impl Configuration {
         self.voters.keys().map(|node| (*node, address(*node))).collect()
     }
 
-    /// A format 1 configuration.
+    /// These voters, without an instance and without stores.
     pub(crate) fn of_voters(membership: &Membership) -> Self {
         let record =
             |metadata: &Bytes| MemberRecord { metadata: metadata.clone(), ..MemberRecord::default() };
@@ -86,8 +86,8 @@ impl Configuration {
         }
     }
 
-    pub(crate) fn is_format_1(&self) -> bool {
-        self.instance.is_none()
+    pub(crate) fn has_instance(&self) -> bool {
+        self.instance.is_some()
     }
 
     pub(crate) fn application_version(&self) -> u32 {
@@ -110,9 +110,9 @@ impl Configuration {
             .any(|set| set.contains(node) && !self.binds(set, node, store))
     }
 
-    /// Whether this store is known to have no vote. Format 1 records no stores, and removes no member.
+    /// Whether this store is known to have no vote.
     pub(crate) fn excludes(&self, node: NodeId, store: StoreId) -> bool {
-        !self.is_format_1() && !self.has_vote(node, store)
+        self.has_instance() && !self.has_vote(node, store)
     }
 
     /// Whether this store is in every voter set.
@@ -121,11 +121,7 @@ impl Configuration {
     }
 
     pub(crate) fn binds(&self, voters: &Voters, node: NodeId, store: StoreId) -> bool {
-        voters.get(node).is_some_and(|bound| self.accepts(*bound, store))
-    }
-
-    fn accepts(&self, bound: Option<StoreId>, store: StoreId) -> bool {
-        self.is_format_1() || bound == Some(store)
+        voters.get(node).is_some_and(|bound| accepts(*bound, store))
     }
 
     /// The highest value that a majority of each voter set has reached.
@@ -139,7 +135,7 @@ impl Configuration {
                 &mut many
             });
             for (value, (node, bound)) in values.iter_mut().zip(voters.iter()) {
-                let counted = reached(*node).filter(|(store, _)| self.accepts(*bound, *store));
+                let counted = reached(*node).filter(|(store, _)| accepts(*bound, *store));
                 *value = counted.map_or(0, |(_, value)| value);
             }
             values.sort_unstable_by(|a, b| b.cmp(a));
@@ -167,4 +163,9 @@ impl Configuration {
     pub(crate) fn has_quorum(&self, agrees: impl Fn(NodeId) -> Option<StoreId>) -> bool {
         self.quorum_value(|node| Some((agrees(node)?, 1))) == 1
     }
+}
+
+/// Whether `store` is the one that may vote for a voter.
+fn accepts(bound: Option<StoreId>, store: StoreId) -> bool {
+    bound == Some(store)
 }

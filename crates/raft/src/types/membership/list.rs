@@ -53,7 +53,7 @@ use super::{Configuration, Goal};
 #[non_exhaustive]
 pub struct Members {
     /// The log index of the configuration, for [`Change::if_version`](super::Change::if_version). Zero
-    /// before the cluster has formed or while it uses format 1.
+    /// before the cluster has formed.
     pub version: u64,
     /// The leader, if one is known.
     pub leader: Option<NodeId>,
@@ -78,7 +78,7 @@ pub struct Member {
     pub lag: Option<u64>,
     /// Whether it is waiting for a promotion, demotion or removal.
     pub changing: bool,
-    /// The application version that it last reported to the leader. `None` before format 2.1, if it has
+    /// The application version that it last reported to the leader. `None` if it has
     /// reported none, or if the list did not come from the leader.
     pub application_version: Option<u32>,
     /// Whether two running processes use its ID. The other fields describe the one that the leader reaches.
@@ -162,7 +162,7 @@ impl Report {
     fn is_voter(&self, node: NodeId) -> bool {
         let Some(bound) = self.configuration.voters.get(node) else { return false };
         let store = self.replicas.get(&node).map(|replica| replica.store).or(*bound);
-        store.map_or(self.configuration.is_format_1(), |store| self.configuration.is_full_voter(node, store))
+        store.is_some_and(|store| self.configuration.is_full_voter(node, store))
     }
 
     pub(crate) fn is_healthy_voter(&self, node: NodeId) -> bool {

@@ -16,7 +16,7 @@ use crate::types::wire::reader::{Reader, ReaderExt};
 /// cluster's identity, the clocks and the client sessions.
 ///
 /// It has under 100 bytes, plus about 60 bytes and the last response for each session in use. Idle sessions
-/// move to a file beside the log. That needs format 2.1 and a storage with
+/// move to a file beside the log. That needs a storage with
 /// [`SnapshotFiles`](crate::storage::SnapshotFiles), such as `Log`.
 #[doc(alias("applied index"))]
 #[derive(Clone, Default)]

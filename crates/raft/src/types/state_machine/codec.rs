@@ -8,13 +8,11 @@ use super::CommandError;
 
 /// The encoding in which a session keeps its last response, for retries.
 pub struct ResponseCodec<R> {
-    pub(crate) encode: Encode<R>,
-    /// Replaces `encode` in format 2.1.
-    pub(crate) encode_self_describing: Option<Encode<R>>,
+    pub(crate) encode: fn(&R) -> Result<Bytes, CommandError>,
+    /// Whether a response from before format 2.1 is in bincode, and needs a conversion.
+    pub(crate) reads_bincode: bool,
     pub(crate) decode: fn(Bytes) -> Result<R, CommandError>,
 }
-
-type Encode<R> = fn(&R) -> Result<Bytes, CommandError>;
 
 impl<R> ResponseCodec<R> {
     /// Creates a codec from two functions. For a serde response, use `ResponseCodec::serde` or `typed`.
@@ -24,7 +22,7 @@ impl<R> ResponseCodec<R> {
         encode: fn(&R) -> Result<Bytes, CommandError>,
         decode: fn(Bytes) -> Result<R, CommandError>,
     ) -> Self {
-        Self { encode, encode_self_describing: None, decode }
+        Self { encode, reads_bincode: false, decode }
     }
 }
 

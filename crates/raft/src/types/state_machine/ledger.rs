@@ -278,8 +278,7 @@ impl Ledger {
     /// For a snapshot's copy of the ledger: adds the encoded `Author`, which describes the program that wrote
     /// the state, as the response of a reserved session.
     ///
-    /// Releases before 0.1.4 reject any other addition to the header. They drop this session at the next
-    /// command, because it has expired.
+    /// The header's frozen layout has no other room for it.
     pub(crate) fn attach_author(&mut self, author: Bytes) {
         let session = Session { timeout: 0, deadline: 0, sequence: None, response: Some(author) };
         self.sessions.insert(AUTHOR_SESSION.into(), session);

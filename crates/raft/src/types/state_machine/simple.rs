@@ -6,7 +6,7 @@ use std::{io, panic, thread};
 use bytes::Bytes;
 use quorate_core::Schema;
 use quorate_core::schema::Dropped;
-use quorate_transport::codec::{Bincode, Codec, CodecError, SelfDescribing};
+use quorate_transport::codec::{Codec, CodecError, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -108,14 +108,9 @@ impl<T: SerdeStateMachine> StateMachine for T {
     }
 
     fn snapshot_writer(&self) -> SnapshotWriter {
-        let hint = "; before format 2.1, avoid deep nesting and serde's skip_serializing_if, flatten, tag and untagged";
-        checked::<T>(BINCODE.encode_complete(self), hint)
-    }
-
-    fn self_describing_snapshot(&self) -> SnapshotWriter {
         match at_any_depth(|codec| codec.encode_with_author(self, T::APPLICATION_VERSION, T::SCHEMA)) {
-            Ok((bytes, author)) => checked::<T>(Ok(bytes), "").written_by(author),
-            Err(error) => checked::<T>(Err(error), ""),
+            Ok((bytes, author)) => checked::<T>(Ok(bytes)).written_by(author),
+            Err(error) => checked::<T>(Err(error)),
         }
     }
 
@@ -152,8 +147,8 @@ impl<T: SerdeStateMachine> StateMachine for T {
 
     fn response_codec(&self) -> Option<ResponseCodec<T::Response>> {
         Some(ResponseCodec {
-            encode: |response| BINCODE.encode_complete(response).map_err(typed::invalid),
-            encode_self_describing: Some(typed::encode),
+            encode: typed::encode,
+            reads_bincode: true,
             decode: |bytes| typed::decode_request(&bytes, T::SCHEMA),
         })
     }
@@ -205,10 +200,10 @@ impl<T: SerdeStateMachine> StateMachine for T {
 }
 
 /// Writes an encoded state only if it decodes, because the log is compacted afterwards.
-fn checked<T: DeserializeOwned>(encoded: Result<Bytes, CodecError>, hint: &'static str) -> SnapshotWriter {
+fn checked<T: DeserializeOwned>(encoded: Result<Bytes, CodecError>) -> SnapshotWriter {
     SnapshotWriter::new(move |out| {
         let unencodable = |what, error| {
-            io::Error::other(Unencodable(format!("the state {what} ({}){hint}", typed::cause(&error))))
+            io::Error::other(Unencodable(format!("the state {what} ({})", typed::cause(&error))))
         };
         let bytes = encoded.map_err(|error| unencodable("does not encode", error))?;
         at_any_depth(|codec| codec.decode_stored::<T>(&bytes).map(drop))
@@ -232,7 +227,6 @@ fn at_any_depth<R: Send>(
     }
 }
 
-const BINCODE: Bincode = Bincode { limit: Bincode::LIMIT_MAX };
 const DEPTH_MAX: usize = 32_768;
 /// Only the pages in use take memory.
 const DEEP_STACK_BYTES: usize = 256 << 20;

@@ -16,10 +16,10 @@ impl Configuration {
         let voters = self.members.iter().filter(|(node, _)| votes(node));
         let mut membership =
             Membership { voters: voters.map(|(node, member)| (*node, member.metadata.clone())).collect() };
-        if self.is_format_1() {
+        if !self.has_instance() {
             return membership;
         }
-        // Format 1 has no field for the rest of the configuration, so the first voter's metadata carries it.
+        // A `Membership` has no field for the rest of the configuration, so the first voter's metadata carries it.
         if let Some(first) = membership.voters.values_mut().next() {
             let mut bytes = BytesMut::from(MAGIC);
             self.encode(&mut bytes);

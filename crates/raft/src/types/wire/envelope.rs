@@ -1,4 +1,4 @@
-//! Wire format 2: a header, then a format 1 message or a control message. The header of a snapshot chunk ends
+//! The bytes of an envelope: a header, then a Raft message or a control message. The header of a snapshot chunk ends
 //! with the chunk's CRC-32C.
 
 #[cfg(test)]
@@ -20,17 +20,41 @@ use crate::types::identity::Instance;
 use crate::types::membership::{Configuration, Replica, Report};
 use crate::types::message::{Message, Payload};
 
-/// Encodes an envelope as a head and the payloads that follow it. No payload is copied.
-pub fn encode_envelope(envelope: &Envelope) -> (Bytes, Vec<Bytes>) {
+impl Envelope {
+    /// Encodes the message into one buffer.
+    pub fn encode(&self) -> Bytes {
+        let (head, mut parts) = self.encode_parts();
+        if parts.is_empty() {
+            return head;
+        }
+        parts.insert(0, head);
+        parts.concat().into()
+    }
+
+    /// For a vectored write: the bytes of [`encode`](Self::encode) as a head and the payloads that follow it.
+    /// No command or snapshot is copied.
+    pub fn encode_parts(&self) -> (Bytes, Vec<Bytes>) {
+        encode_envelope(self)
+    }
+
+    /// Decodes a message, which then shares the buffer of `bytes`.
+    ///
+    /// # Errors
+    ///
+    /// [`WireError`] unless the bytes are exactly one valid message.
+    pub fn decode(bytes: Bytes) -> Result<Self, WireError> {
+        decode_envelope(bytes)
+    }
+}
+
+fn encode_envelope(envelope: &Envelope) -> (Bytes, Vec<Bytes>) {
     let mut head = BytesMut::with_capacity(144);
     let mut payloads = Vec::new();
     match &envelope.0 {
         Contents::Raft(header, message) => {
-            if let Some(header) = header {
-                let checksum = chunk_checksum(message);
-                put_header(&mut head, header, if checksum.is_some() { Kind::Chunk } else { Kind::Raft });
-                head.extend(checksum.iter().flat_map(|checksum| checksum.to_le_bytes()));
-            }
+            let checksum = chunk_checksum(message);
+            put_header(&mut head, header, if checksum.is_some() { Kind::Chunk } else { Kind::Raft });
+            head.extend(checksum.iter().flat_map(|checksum| checksum.to_le_bytes()));
             put_message(message, &mut head, &mut payloads);
         }
         Contents::Control(header, message) => {
@@ -43,17 +67,14 @@ pub fn encode_envelope(envelope: &Envelope) -> (Bytes, Vec<Bytes>) {
     (head.freeze(), payloads)
 }
 
-/// Decodes the concatenated head and payloads of a message in wire format 1 or 2.
-///
-/// # Errors
-///
-/// [`WireError`] unless the bytes are exactly one valid message.
-pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
-    if bytes.first() != Some(&VERSION) {
-        return super::decode(bytes).map(Envelope::from);
-    }
+fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
     let mut reader = Reader::new(bytes);
-    reader.u8()?;
+    match reader.u8()? {
+        VERSION => {}
+        // A Raft message without an envelope.
+        super::VERSION => return Err(WireError::PeerTooOld),
+        other => return Err(WireError::Version(other)),
+    }
     let kind = reader.one_of(&[Kind::Raft, Kind::Control, Kind::Chunk], "envelope kind")?;
     let header = Header {
         instance: Instance::decode(reader.u64()?),
@@ -70,7 +91,7 @@ pub fn decode_envelope(bytes: Bytes) -> Result<Envelope, WireError> {
         if checksum != chunk_checksum(&message) {
             return Err(WireError::Field("snapshot checksum"));
         }
-        return Ok(Envelope(Contents::Raft(Some(header), message)));
+        return Ok(Envelope(Contents::Raft(header, message)));
     }
     let term = reader.u64()?;
     let store = StoreId::new(reader.u128()?);
@@ -243,7 +264,6 @@ fn put_repair(out: &mut BytesMut, repair: Repair) {
         Repair::LogDamaged(boot) => (tag::LOG_DAMAGED, boot.get()),
         Repair::Confirmed(boot) => (tag::CONFIRMED, boot.get()),
         Repair::MajorityLost(boot) => (tag::MAJORITY_LOST, boot.get()),
-        Repair::Disputed => (tag::DISPUTED, 0),
     };
     out.put_u8(kind);
     out.put_u64_le(word);
@@ -305,7 +325,6 @@ fn decode_control(reader: &mut Reader) -> Result<Control, WireError> {
         tag::LOG_DAMAGED => Control::Repair(Repair::LogDamaged(BootId::new(reader.u64()?))),
         tag::CONFIRMED => Control::Repair(Repair::Confirmed(BootId::new(reader.u64()?))),
         tag::MAJORITY_LOST => Control::Repair(Repair::MajorityLost(BootId::new(reader.u64()?))),
-        tag::DISPUTED => reader.u64().map(|_| Control::Repair(Repair::Disputed))?,
         tag::COMPARISON_REQUEST => Control::Comparison(Comparison::Request(reader.u64()?)),
         tag::COMPARISON_PASSED => Control::Comparison(Comparison::Passed(reader.u64()?)),
         tag::COMPARISON_RUNNING => Control::Comparison(Comparison::Running(reader.u64()?)),
@@ -459,9 +478,9 @@ mod tests {
         fn the_messages_of_a_repair_are_a_frozen_kind_and_a_word(word: u64) {
             let indexed = [Repair::Contradicted, Repair::Quarantined, Repair::Extend].map(|new| new(word));
             let others = [Repair::LogDamaged, Repair::Confirmed, Repair::MajorityLost].map(|new| new(BootId::new(word)));
-            let repairs = indexed.into_iter().chain(others).chain([Repair::Disputed]).map(Control::Repair);
+            let repairs = indexed.into_iter().chain(others).map(Control::Repair);
             let comparisons = [Comparison::Request, Comparison::Passed, Comparison::Running, Comparison::Unmatched].map(|new| new(word));
-            for (kind, control) in (22..32).chain([34]).zip(repairs.chain(comparisons.map(Control::Comparison))) {
+            for (kind, control) in (22..28).chain(29..32).chain([34]).zip(repairs.chain(comparisons.map(Control::Comparison))) {
                 let word = if kind == 28 { 0 } else { word };
                 let mut out = BytesMut::new();
                 put_control(&mut out, &control);

@@ -8,15 +8,15 @@ use futures_util::future::join_all;
 use quorate_raft::client::{Client, Server, ServerConfig};
 use quorate_raft::error::Outcome;
 use quorate_raft::members::Change;
-use quorate_raft::{Config, Handle, Node, NodeId};
+use quorate_raft::{Config, Handle, Node};
 use quorate_transport::MemoryNetwork;
 use quorate_transport::faulty::{Faults, Faulty};
 use quorate_wal::SimulatedDisk;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    ADDRESSES, COUPON, HELD, New, NewTill, Old, OldTill, Priced, TEN, Till, as_released, assert_refused,
-    assert_totals, forbid_transcoding, pass, ready, restart_edited, until, upgrade, with_canary,
+    ADDRESSES, COUPON, HELD, New, NewTill, Old, OldTill, Priced, TEN, Till, assert_refused, assert_totals,
+    forbid_transcoding, pass, ready, restart_edited, until, upgrade, with_canary,
 };
 use crate::group::{Group, open};
 
@@ -366,18 +366,11 @@ async fn a_canary_keeps_up_with_a_large_batch_over_a_long_round_trip() {
     assert_eq!(join_all((0..400).map(calls)).await.into_iter().max(), Some(4000));
 }
 
-/// Node 1 runs release 0.1.4, which takes a later hello for its own format.
-fn as_released_at_node_1(to: NodeId, message: &mut [u8]) {
-    if to == NodeId::new(1) {
-        as_released(to, message);
-    }
-}
-
 #[tokio::test(start_paused = true)]
-async fn a_transcoded_command_reaches_a_new_leader_of_release_0_1_4() {
+async fn a_transcoded_command_reaches_a_new_leader() {
     let mut group = Group::new(|_| {}, |_| OldTill::default()).await;
-    let _released = restart_edited::<OldTill>(&mut group, 1, as_released).await;
-    let canary = restart_edited::<NewTill>(&mut group, 3, as_released_at_node_1).await;
+    let _old = restart_edited::<OldTill>(&mut group, 1, |_, _| {}).await;
+    let canary = restart_edited::<NewTill>(&mut group, 3, |_, _| {}).await;
     canary.transfer_leadership(3).await.unwrap();
     pass(1).await;
 

@@ -78,7 +78,7 @@ impl Leadership {
             if node == state.node() {
                 return Some((state.store(), own));
             }
-            let peer = self.peers.get(node).filter(|peer| peer.counts)?;
+            let peer = self.peers.get(node)?;
             Some((peer.store?, of_peer(peer)))
         })
     }

@@ -36,8 +36,6 @@ pub(crate) struct Progress {
     pub(super) loading: bool,
     /// The store that it replies from.
     pub(crate) store: Option<StoreId>,
-    /// Whether its replies may count towards a quorum.
-    pub(crate) counts: bool,
     /// It was no longer a member at the last quorum check.
     pub(super) removed: bool,
     /// A limit on `inflight_bytes` that halves on a loss, for transports with short queues.
@@ -97,7 +95,6 @@ impl Progress {
             first_heard: None,
             loading: false,
             store: None,
-            counts: false,
             removed: false,
             window: usize::MAX,
             unanswered_checks: 0,

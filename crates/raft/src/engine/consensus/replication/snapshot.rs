@@ -11,7 +11,6 @@ use crate::engine::tasks::Task;
 use crate::engine::{Event, Output};
 use crate::storage::SnapshotMeta;
 use crate::types::entry::{EntryId, Index};
-use crate::types::membership::Configuration;
 use crate::types::message::{Payload, SnapshotProgress};
 
 /// The bytes at `offset` of a snapshot of `total` bytes.
@@ -92,8 +91,7 @@ fn has_room(state: &mut State, to: NodeId) -> bool {
     transfer(state, to).is_some_and(|transfer| transfer.has_room(messages_max, bytes_max))
 }
 
-/// Release 0.1.1 drops the chunks that arrive while it stores a part, so a follower must ask for more than
-/// one.
+/// A follower gets one chunk at a time until it has said how many bytes it can take.
 pub(crate) fn snapshot_window_received(state: &mut State, from: NodeId, bytes: u64) {
     if let Some(transfer) = transfer(state, from) {
         transfer.peer_window = bytes;
@@ -117,11 +115,6 @@ pub(crate) fn chunk_loaded(
     }
     if transfer.next != offset {
         return;
-    }
-    // All releases receive a format 1 snapshot in memory, without a pause.
-    let is_format_1 = || Configuration::from_membership(&meta.membership).is_ok_and(|it| it.is_format_1());
-    if transfer.meta.is_none() && is_format_1() {
-        transfer.peer_window = u64::MAX;
     }
     transfer.meta = Some(meta.clone());
     transfer.sent(data.len() as u64, now);

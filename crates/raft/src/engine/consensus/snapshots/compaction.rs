@@ -119,8 +119,6 @@ impl Compaction {
         let Some(oldest) = self.oldest_within(bytes_max) else { return through };
         let replicated = match state.leadership() {
             Some(leadership) => leadership.peers().values().map(|peer| peer.matched).min().unwrap_or(through),
-            // Format 1 has no message by which a follower could ask.
-            None if state.log.committed_configuration().is_format_1() => through,
             None => 0,
         };
         through.min(oldest.max(replicated))
@@ -195,7 +193,8 @@ impl Compaction {
     fn database_stands_in(&self, state: &State, applying: &Applying) -> bool {
         state.driver.is_on_disk
             && !self.wants_data
-            && !state.log.configuration_at(applying.dispatched()).is_format_1()
+            // The marker is recognized only under a configuration with an instance.
+            && state.log.configuration_at(applying.dispatched()).has_instance()
     }
 
     /// Whether a reachable peer is receiving a snapshot, or the entries that were appended meanwhile.

@@ -113,7 +113,7 @@ impl Incoming {
         };
         hooks.leader_has_committed(last.index);
         let is_streamed = state.driver.has_snapshot_files
-            && !configuration.is_format_1()
+            && configuration.has_instance()
             && total > state.config.snapshot_part_bytes as u64;
         if total > state.config.snapshot_bytes_max && !(is_streamed && state.driver.is_on_disk) {
             let progress = SnapshotProgress::Refused;
@@ -129,7 +129,7 @@ impl Incoming {
         let is_new = self.0.is_none();
         // The offer can be lost, so it is repeated for each part and for each loss check, which is empty.
         let repeats = data.is_empty() || offset % state.config.snapshot_part_bytes as u64 == 0;
-        if (is_new || repeats) && (data.len() as u64) < total && !configuration.is_format_1() {
+        if (is_new || repeats) && (data.len() as u64) < total {
             state.send_control(from, Control::SnapshotWindow(state.config.inflight_bytes_max as u64));
         }
         let partial = self.0.get_or_insert_with(|| {

@@ -1,6 +1,6 @@
 //! What a node knows about its peers apart from the log. None of it is durable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_core::{NodeId, StoreId, Time};
@@ -16,13 +16,13 @@ pub(crate) struct Contacts {
     addresses: NodeMap<Address>,
     /// For peers with two addresses, a count of unanswered hellos that selects between them.
     attempts: BTreeMap<NodeId, u8>,
+    /// The peers whose latest hello was of an older protocol.
+    too_old: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Contact {
     pub(crate) store: StoreId,
-    /// Its latest message used wire format 1.
-    pub(crate) format_1: bool,
     pub(crate) hello: Option<(Time, Hello)>,
     /// From the latest hello that had one.
     pub(crate) profile: Option<(Time, Profile)>,
@@ -41,26 +41,35 @@ impl Contacts {
     }
 
     /// Notes a message from a peer. What another store of that node has said is forgotten.
-    pub(crate) fn heard(&mut self, node: NodeId, store: StoreId, format_1: bool) -> &mut Contact {
+    pub(crate) fn heard(&mut self, node: NodeId, store: StoreId) -> &mut Contact {
         let contact = bounded_entry(&mut self.peers, node);
         if contact.store != store {
             contact.hello = None;
             contact.profile = None;
         }
         contact.store = store;
-        contact.format_1 = format_1;
         contact
     }
 
     pub(crate) fn hello_received(&mut self, node: NodeId, store: StoreId, hello: Hello, now: Time) {
-        let contact = self.heard(node, store, false);
+        let contact = self.heard(node, store);
         if let Some(profile) = hello.profile {
             contact.profile = Some((now, profile));
-        } else if hello.format < Hello::FORMAT_2_1 {
-            // The peer has gone back to an earlier release.
-            contact.profile = None;
         }
         contact.hello = Some((now, hello));
+    }
+
+    #[inline]
+    pub(crate) fn is_too_old(&self, node: NodeId) -> bool {
+        self.too_old.contains(&node)
+    }
+
+    pub(crate) fn set_too_old(&mut self, node: NodeId, is_too_old: bool) {
+        if !is_too_old {
+            self.too_old.remove(&node);
+        } else if self.too_old.len() < CONTACTS_MAX {
+            self.too_old.insert(node);
+        }
     }
 
     pub(crate) fn address(&self, node: NodeId) -> &str {

@@ -4,6 +4,7 @@ use quorate_core::NodeId;
 
 use super::State;
 use crate::engine::{EngineOutput, Event};
+use crate::storage::Standing;
 use crate::types::entry::{EntryId, Index};
 use crate::types::envelope::{Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Pulse};
 use crate::types::message::{Message, Payload};
@@ -22,12 +23,9 @@ impl State {
     pub(crate) fn message(&self, to: NodeId, payload: Payload, flags: Flags) -> EngineOutput {
         // A PreVote names the term in which its sender would campaign.
         let term = self.hard.term + u64::from(matches!(payload, Payload::PreVote { .. }));
-        let message = Message { term, store: self.store(), standing: self.hard.standing, payload };
-        // A node that belongs to no cluster yet answers in the peer's format.
-        let format_2 = self.identity.instance.is_some()
-            || (self.log.last() == 0 && self.contacts.get(to).is_some_and(|contact| !contact.format_1));
+        let message = Message { term, store: self.store(), standing: Standing::Standby, payload };
         let Flags { transfer, lease_ms, pulse } = flags;
-        let header = format_2.then(|| Header { transfer, lease_ms, pulse, ..self.raft_header(to) });
+        let header = Header { transfer, lease_ms, pulse, ..self.raft_header(to) };
         EngineOutput::Send { to, envelope: Envelope(Contents::Raft(header, message)) }
     }
 
@@ -75,7 +73,7 @@ impl State {
                 (_, 0) => LogState::Unsynced,
                 _ => LogState::Durable,
             },
-            receiver: heard.or_else(|| self.format_1_store(to)),
+            receiver: heard,
             acknowledged: EntryId::new(self.log.term(matched).unwrap_or(0), matched),
             ..Header::default()
         }

@@ -35,7 +35,7 @@ impl Task {
 
 /// The number of voters that a peer asks for.
 pub(super) fn wanted_voters(theirs: &Introduction, own: &Seed) -> usize {
-    // Release 0.1.3 and a node without the autopilot send only `size`, which says nothing if `voters`
+    // A node without the autopilot sends only `size`, which says nothing if `voters`
     // overrides it.
     let assumed = own.autopilot.and_then(|autopilot| autopilot.voters).unwrap_or(theirs.size.into());
     theirs.voters.map_or(assumed, usize::from)

@@ -27,9 +27,9 @@ pub(super) struct Introduction {
     pub(super) address: String,
     pub(super) zone: String,
     pub(super) leader: Option<(NodeId, String)>,
-    /// The number of voters that the node's autopilot would keep. Release 0.1.3 does not send it.
+    /// The number of voters that the node's autopilot would keep.
     pub(super) voters: Option<u8>,
-    /// Why the node is stopping. Release 0.1.4 does not send it.
+    /// Why the node is stopping.
     pub(super) failure: Option<Failure>,
 }
 

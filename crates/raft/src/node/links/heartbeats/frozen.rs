@@ -1,4 +1,4 @@
-//! The bytes of a batch of heartbeats, as release 0.1.3 sends it. A change needs a new format version.
+//! The bytes of a batch of heartbeats. A change needs a new format version.
 
 use bytes::Bytes;
 use quorate_transport::ProtocolId;

@@ -1,4 +1,4 @@
-//! The bytes of the envelopes that release 0.1.3 sends. A change needs a new format version.
+//! The bytes of the envelopes. A change needs a new format version.
 
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, StoreId};
@@ -40,16 +40,15 @@ fn headers_are_frozen() {
         encode,
         decode,
         &[
-            (envelope(None, accepted()), accepted_bytes),
             (
-                envelope(Some(full), accepted()),
+                envelope(full, accepted()),
                 &format!(
                     "02 00 0400000000000000 01 01 05000000000000000000000000000000 0600000000000000 \
                      0700000000000000 01 08000000 02 {accepted_bytes}"
                 ),
             ),
             (
-                envelope(Some(periodic), accepted()),
+                envelope(periodic, accepted()),
                 &format!(
                     "02 00 0000000000000000 00 00 0000000000000000 0000000000000000 00 00000000 01 \
                      {accepted_bytes}"
@@ -57,7 +56,7 @@ fn headers_are_frozen() {
             ),
             // The header of a chunk ends with a checksum.
             (
-                envelope(Some(Header::default()), chunk),
+                envelope(Header::default(), chunk),
                 "02 02 0000000000000000 02 00 0000000000000000 0000000000000000 00 00000000 00 \
                  a5784837 01 0b 01 00 0100000000000000 02000000000000000000000000000000 \
                  0300000000000000 0400000000000000 0600000000000000 0500000000000000 04000000 \
@@ -71,7 +70,7 @@ fn headers_are_frozen() {
 fn hellos_are_frozen() {
     let first = Hello {
         is_reply: true,
-        format: 2,
+        format: Hello::WITH_VOCABULARY,
         version: 3,
         address: "a".to_owned(),
         receiver_is_member: false,
@@ -84,7 +83,7 @@ fn hellos_are_frozen() {
     };
     let with_clock = Hello {
         is_reply: false,
-        format: Hello::FORMAT_2_1,
+        format: Hello::WITHOUT_VOCABULARY,
         receiver_is_member: true,
         bootstrap: Vec::new(),
         awaits: None,
@@ -101,7 +100,7 @@ fn hellos_are_frozen() {
     assert_controls(&[
         (
             Control::Hello(first),
-            "01 01 02 0300000000000000 01000000 61 00 01000000 0400000000000000 01 \
+            "01 01 05 0300000000000000 01000000 61 00 01000000 0400000000000000 01 \
              0500000000000000 01 00 01000000 0600000000000000",
         ),
         (
@@ -114,6 +113,32 @@ fn hellos_are_frozen() {
             "0b 00 03 0300000000000000 01000000 61 01 00000000 00 0000000000000000 00 01 \
              00000000 07000000 00 0000000000000000",
         ),
+    ]);
+}
+
+/// A node without a vocabulary sends format 3, with its profile or without.
+#[test]
+fn a_hello_of_format_3_is_frozen_and_supported() {
+    let bare = Hello {
+        is_reply: false,
+        format: Hello::WITHOUT_VOCABULARY,
+        version: 0,
+        address: "a".to_owned(),
+        receiver_is_member: false,
+        bootstrap: vec![NodeId::new(4)],
+        awaits: None,
+        joining: false,
+        has_leader: false,
+        predecessors: Vec::new(),
+        profile: None,
+    };
+    assert!(bare.has_supported_format() && !bare.has_vocabulary());
+    let with_profile = Hello { profile: Some(Profile { application: 7, wall: Some(8) }), ..bare.clone() };
+    let fields =
+        "00 03 0000000000000000 01000000 61 00 01000000 0400000000000000 00 0000000000000000 00 00 00000000";
+    assert_controls(&[
+        (Control::Hello(bare), &format!("01 {fields}")),
+        (Control::Hello(with_profile), &format!("0b {fields} 07000000 01 0800000000000000")),
     ]);
 }
 
@@ -209,7 +234,6 @@ fn repairs_and_comparisons_are_frozen() {
         (Control::Repair(Repair::LogDamaged(boot)), "19 0300000000000000"),
         (Control::Repair(Repair::Confirmed(boot)), "1a 0300000000000000"),
         (Control::Repair(Repair::MajorityLost(boot)), "1b 0300000000000000"),
-        (Control::Repair(Repair::Disputed), "1c 0000000000000000"),
         (Control::Comparison(Comparison::Request(5)), "1d 0500000000000000"),
         (Control::Comparison(Comparison::Passed(5)), "1e 0500000000000000"),
         (Control::Comparison(Comparison::Running(5)), "1f 0500000000000000"),
@@ -289,8 +313,7 @@ const _: fn(Control) = |control| match control {
         | Repair::Extend(_)
         | Repair::LogDamaged(_)
         | Repair::Confirmed(_)
-        | Repair::MajorityLost(_)
-        | Repair::Disputed => {}
+        | Repair::MajorityLost(_) => {}
     },
     Control::Comparison(comparison) => match comparison {
         Comparison::Request(_)

@@ -22,7 +22,7 @@ pub(super) const EXTEND: u8 = 24;
 pub(super) const LOG_DAMAGED: u8 = 25;
 pub(super) const CONFIRMED: u8 = 26;
 pub(super) const MAJORITY_LOST: u8 = 27;
-pub(super) const DISPUTED: u8 = 28;
+// 28 is reserved.
 pub(super) const COMPARISON_REQUEST: u8 = 29;
 pub(super) const COMPARISON_PASSED: u8 = 30;
 pub(super) const COMPARISON_RUNNING: u8 = 31;
