@@ -48,6 +48,7 @@ const EXPECTED: &[&str] = &[
     "nodes fell asleep",
     "nodes woke",
     "migrations",
+    "migrations tried",
     "commands refused for their version",
     "digests computed",
 ];

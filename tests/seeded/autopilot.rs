@@ -2,7 +2,7 @@ use quorate_driver::simulation::{self, DiskStall};
 use quorate_raft::Handle;
 use quorate_raft::error::Outcome;
 use quorate_raft::handle::Replicated;
-use quorate_raft::seed::{Action, Doubt, Reason};
+use quorate_raft::seed::{Action, Reason, WaitReason};
 use tokio::time::{sleep, timeout};
 
 use super::cluster::SeededGroup;
@@ -155,7 +155,7 @@ async fn a_node_that_leaves_is_not_added_again() {
     leaving.leave().await.unwrap();
     sleep(120 * SECOND).await;
     cluster.expect(0, &Vec::from_iter((1..=4).filter(|node| *node != leader)), &[]).await;
-    assert_eq!(leaving.doubt(), Some(Doubt::Left));
+    assert_eq!(leaving.doubt(), Some(WaitReason::Left));
     leaving.leave().await.unwrap();
 }
 

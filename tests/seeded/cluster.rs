@@ -7,7 +7,7 @@ use quorate_core::Rng;
 use quorate_raft::config::Draws;
 use quorate_raft::links::TransportGroups;
 use quorate_raft::members::MemberRole;
-use quorate_raft::seed::{Action, Autopilot, Decision, Doubt, Reason};
+use quorate_raft::seed::{Action, Autopilot, Decision, Reason, WaitReason};
 use quorate_raft::status::Event;
 use quorate_raft::storage::Memory;
 use quorate_raft::{Config, Node, Seed};
@@ -87,7 +87,7 @@ impl SeededGroup {
         self.disks.remove(&node);
     }
 
-    pub(super) fn doubt(&self, node: u64) -> Option<Doubt> {
+    pub(super) fn doubt(&self, node: u64) -> Option<WaitReason> {
         self.nodes[&node].doubt()
     }
 

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use quorate_raft::error::Misconfiguration;
 use quorate_raft::members::Change;
-use quorate_raft::seed::Doubt;
+use quorate_raft::seed::WaitReason;
 use quorate_raft::status::Event;
 use quorate_raft::storage::Memory;
 use quorate_raft::{Handle, Seed};
@@ -65,7 +65,9 @@ async fn two_sides_that_are_each_large_enough_wait_and_then_form_one_cluster() {
     cluster.start(1..=6).await;
     sleep(600 * SECOND).await;
     assert_eq!(cluster.leader(), None);
-    assert!(matches!(cluster.doubt(1), Some(Doubt::Unreachable { address, .. }) if address == "memory:4"));
+    assert!(
+        matches!(cluster.doubt(1), Some(WaitReason::Unreachable { address, .. }) if address == "memory:4")
+    );
     assert!(cluster.nodes[&4].health().unwrap_err().to_string().contains("memory:1 has not answered"));
     cluster.network.heal_all();
     until(30, async || cluster.roles().await.is_some_and(|roles| roles.map(|nodes| nodes.len()) == [3, 3]))
@@ -94,13 +96,13 @@ async fn a_majority_on_new_disks_forms_no_cluster_even_after_the_last_member_is_
     cluster.start(1..=2).await;
     sleep(600 * SECOND).await;
     assert!(cluster.nodes[&1].propose(1u64).await.is_err());
-    assert!(matches!(cluster.doubt(1), Some(Doubt::NoLeader(node)) if node.get() == 3));
+    assert!(matches!(cluster.doubt(1), Some(WaitReason::NoLeader(node)) if node.get() == 3));
 
     cluster.wipe(3);
     cluster.crash(1);
     cluster.start([1, 3]).await;
     sleep(600 * SECOND).await;
-    assert!((1..=3).all(|node| matches!(cluster.doubt(node), Some(Doubt::ClusterMissing(_)))));
+    assert!((1..=3).all(|node| matches!(cluster.doubt(node), Some(WaitReason::ClusterMissing(_)))));
 }
 
 #[tokio::test(start_paused = true)]
@@ -115,11 +117,11 @@ async fn each_misconfiguration_is_named() {
         assert_eq!(cluster.leader(), None);
         cluster.doubt(1).unwrap()
     };
-    assert!(matches!(doubt(&[1, 2], |_| {}).await, Doubt::TooFew { found: 2, size: 3, .. }));
-    assert!(matches!(doubt(&[2, 3], |_| {}).await, Doubt::NotListed));
-    assert!(matches!(doubt(&[1, 2, 3], |seed| seed.size = 1).await, Doubt::OtherSize { size: 3, .. }));
-    assert!(matches!(doubt(&[1, 2, 3], |seed| seed.may_bootstrap = false).await, Doubt::BootstrapOff));
-    assert!(matches!(doubt(&Vec::from_iter(1..=32), |_| {}).await, Doubt::TooMany));
+    assert!(matches!(doubt(&[1, 2], |_| {}).await, WaitReason::TooFew { found: 2, size: 3, .. }));
+    assert!(matches!(doubt(&[2, 3], |_| {}).await, WaitReason::NotListed));
+    assert!(matches!(doubt(&[1, 2, 3], |seed| seed.size = 1).await, WaitReason::OtherSize { size: 3, .. }));
+    assert!(matches!(doubt(&[1, 2, 3], |seed| seed.may_bootstrap = false).await, WaitReason::BootstrapOff));
+    assert!(matches!(doubt(&Vec::from_iter(1..=32), |_| {}).await, WaitReason::TooMany));
 }
 
 #[tokio::test(start_paused = true)]
@@ -158,7 +160,7 @@ async fn without_the_autopilot_a_new_process_waits_for_an_operator() {
     cluster.crash(3);
     sleep(600 * SECOND).await;
     cluster.expect(0, &[1, 2, 3], &[]).await;
-    assert!(matches!(cluster.doubt(4), Some(Doubt::NotAdded(_))));
+    assert!(matches!(cluster.doubt(4), Some(WaitReason::NotAdded(_))));
     cluster.nodes[&1].change_members(Change::new().add_voter(4, "memory:4").remove(3)).await.unwrap();
     until(5, async || cluster.nodes[&4].health().is_ok()).await;
 }

@@ -15,13 +15,13 @@ use std::fs;
 use std::process::Command;
 
 use quorate_benches::{role, selected, this_program, versus};
-use quorate_raft::engine::{
-    BootId, Core, Engine, EngineInput, EngineOutput, Input, Output, ProposalId, Time,
-};
-use quorate_raft::state_machine::Bytes;
+use quorate_raft::config::Draws;
+use quorate_raft::engine::{Applier, BootId, Core, Engine, Input, Output, ProposalId, Time};
+use quorate_raft::simulation::snapshot_taken;
+use quorate_raft::state_machine::{Bytes, RestoreError};
 use quorate_raft::status::RoleKind;
 use quorate_raft::storage::{Entry, Memory, Storage};
-use quorate_raft::{Config, NodeId};
+use quorate_raft::{Config, NodeId, StateMachine};
 
 use crate::raft_rs_peer::{Nodes, Proposing};
 
@@ -110,6 +110,26 @@ fn child(mut group: impl Group) {
     std::mem::forget(group);
 }
 
+/// The benchmark applies the entries itself, as it does for the peer.
+struct Stateless;
+
+impl StateMachine for Stateless {
+    type Command = Bytes;
+    type Response = ();
+
+    fn apply(&mut self, batch: Vec<Bytes>) -> Vec<()> {
+        vec![(); batch.len()]
+    }
+
+    fn snapshot(&self) -> Bytes {
+        Bytes::new()
+    }
+
+    fn restore(&mut self, _: Bytes) -> Result<(), RestoreError> {
+        Ok(())
+    }
+}
+
 struct Engines {
     /// Node `n` is at index `n`.
     nodes: [Engine; 3],
@@ -126,12 +146,15 @@ impl Engines {
             let mut config = Config::new(id).members([(0, ""), (1, ""), (2, "")]);
             (config.snapshot_after_entries, config.snapshot_keep_entries) =
                 (Some(COMPACT_AFTER), ENTRIES_KEPT);
-            Engine::new(config, recovered, BootId::new(id), id, Time::ZERO).expect("a valid config")
+            let mut applier = Applier::new(Stateless).expect("there is no state to load");
+            let draws = Draws { boot: BootId::new(id), seed: id };
+            let started = Engine::new(config, recovered, &Memory::new(0), &mut applier, draws, Time::ZERO);
+            started.expect("a valid config").0
         });
         let mut group = Self { nodes, logs: Default::default(), leader: 0, now: Time::ZERO, proposals: 0 };
         for millis in 0..5000 {
             group.now = Time::from_millis(millis);
-            group.nodes.iter_mut().for_each(|node| node.handle(group.now, Input::Deadline.into()));
+            group.nodes.iter_mut().for_each(|node| node.handle(group.now, Input::Deadline));
             group.settle();
         }
         let leader = group.nodes.iter().position(|node| node.status().role == RoleKind::Leader);
@@ -150,13 +173,13 @@ impl Engines {
         }
     }
 
-    fn execute(&mut self, at: usize, output: EngineOutput) {
+    fn execute(&mut self, at: usize, output: Output) {
         let input = match output {
-            EngineOutput::Send { to, envelope } => {
-                let received = EngineInput::Received { from: NodeId::from(at as u64), envelope };
+            Output::Send { to, envelope } => {
+                let received = Input::Received { from: NodeId::from(at as u64), envelope };
                 return self.nodes[to.get() as usize].handle(self.now, received);
             }
-            EngineOutput::Raft(Output::Persist(write)) => {
+            Output::Persist(write) => {
                 let log = &mut self.logs[at];
                 if let Some(first) = write.discard_before {
                     log.drain(..log.partition_point(|entry| entry.id.index < first));
@@ -164,14 +187,13 @@ impl Engines {
                 log.extend(write.entries);
                 Input::Persisted(write.id)
             }
-            EngineOutput::Raft(Output::Apply(batch)) => Input::Applied(batch[batch.len() - 1].id.index),
-            EngineOutput::Raft(Output::TakeSnapshot { last }) => {
-                Input::SnapshotTaken { last, data: Bytes::new() }
-            }
-            EngineOutput::Raft(Output::Event(_)) => return,
+            Output::Apply(batch) => Input::Applied(batch[batch.len() - 1].id.index),
+            Output::TakeSnapshot { last } => snapshot_taken(last, Bytes::new()),
+            // A snapshot in memory leaves no files to remove.
+            Output::Event(_) | Output::Snapshot(_) => return,
             output => panic!("a healthy group does not need {output:?}"),
         };
-        self.nodes[at].handle(self.now, input.into());
+        self.nodes[at].handle(self.now, input);
     }
 }
 
@@ -179,8 +201,9 @@ impl Group for Engines {
     fn round(&mut self, commands: impl Iterator<Item = Vec<u8>>) {
         for command in commands {
             self.proposals += 1;
-            let propose = Input::Propose { id: ProposalId(self.proposals), command: command.into() };
-            self.nodes[self.leader].handle(self.now, propose.into());
+            let propose =
+                Input::Propose { id: ProposalId(self.proposals), command: Bytes::from(command).into() };
+            self.nodes[self.leader].handle(self.now, propose);
         }
         self.settle();
     }

@@ -24,7 +24,6 @@ pub(crate) mod event;
 mod flush;
 mod handshake;
 mod interface;
-pub(crate) mod io;
 
 mod proposals;
 mod readiness;
@@ -33,6 +32,7 @@ mod repair;
 
 #[cfg(feature = "driver")]
 mod seeded;
+mod setup;
 #[cfg(feature = "driver")]
 pub(crate) mod silence;
 mod sleep;
@@ -51,6 +51,7 @@ mod versions;
 mod vocabularies;
 
 use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::Fingerprint;
@@ -66,12 +67,15 @@ pub use self::applier::{Answer, Applier, ApplyError, SnapshotView};
 #[cfg(feature = "driver")]
 pub(crate) use self::applier::{Answers, Slot, panic_text, recorded_poison};
 pub use self::command::EncodedCommand;
+#[cfg(feature = "driver")]
 pub(crate) use self::command::Priority;
 pub(crate) use self::event::{Event, RoleKind};
-pub use self::interface::{AdminRequest, EngineInput, EngineOutput, ReadLevel};
-pub use self::io::{Committed, Input, LoadPurpose, LoadRequest, Output, ProposalId, ReadId};
+pub use self::interface::{
+    AdminRequest, Committed, Input, LoadPurpose, LoadRequest, Output, ProposalId, ReadId, ReadLevel,
+};
 #[cfg(feature = "driver")]
 pub(crate) use self::seeded::{Formation, Overview};
+pub(crate) use self::setup::Setup;
 pub use self::stamped::Proposal;
 #[cfg(feature = "driver")]
 pub(crate) use self::stamped::without_command;
@@ -79,7 +83,6 @@ pub(crate) use self::status::Status;
 pub use self::streams::{SnapshotReader, Snapshots};
 pub use self::tasks::{SnapshotDone, SnapshotTask};
 pub use crate::types::envelope::Envelope;
-pub use crate::types::state_machine::Checkpoint;
 
 use self::consensus::replication::{self, Chunk};
 use self::consensus::{Consensus, Hooks, State};
@@ -96,46 +99,65 @@ use crate::types::read_token::ReadToken;
 
 /// One Raft node as a sans-IO state machine.
 ///
-/// Drive it as [`Core`] describes. The driver has two more duties:
-///
-/// * Carry out [`Output::Persist`], [`Output::Load`] and [`Output::LoadSnapshot`] in order, and report a
-///   write with [`Input::Persisted`] only once it is durable.
-/// * Carry out [`Output::Apply`], [`Output::Restore`], [`Output::TakeSnapshot`] and [`Output::ReadReady`] in
-///   order.
-///
-/// The engine never waits for the storage or the state machine.
-///
-/// For sessions, time, streamed snapshots and on-disk state machines, call [`attach`](Engine::attach), encode
-/// proposals with [`EncodedCommand`], and carry out these outputs as `Node` does:
+/// `Node` runs the same engine. Drive it as [`Core`] describes, and encode proposals with [`EncodedCommand`].
+/// The engine never waits for the storage or the state machine, but the outputs for each must keep their
+/// order:
 ///
 /// | Output | In order with the writes | In order with the applies | On any thread |
 /// |---|---|---|---|
-/// | [`Output::Apply`] | | [`Applier::apply`] | |
-/// | [`Output::TakeSnapshot`] | | [`Applier::view`] | [`Snapshots::write`] |
+/// | [`Output::Persist`] | `Storage::write`, then `sync` | | |
+/// | [`Output::Load`] | `Storage::entries` | | |
+/// | [`Output::Snapshot`] | [`Snapshots::run`] | | |
 /// | [`Output::Restore`] | [`Snapshots::open`] | [`Applier::restore`] | |
-/// | [`EngineOutput::Snapshot`] | [`Snapshots::run`] | | |
-/// | [`EngineOutput::SyncStateMachine`] | | [`Applier::sync`] | |
-/// | [`EngineOutput::Digest`] | | [`Applier::digest`] | |
+/// | [`Output::Apply`] | | [`Applier::apply`] | |
+/// | [`Output::ReadReady`] | | [`Applier::machine`] | |
+/// | [`Output::TakeSnapshot`] | | [`Applier::view`] | [`Snapshots::write`] |
+/// | [`Output::SyncStateMachine`] | | [`Applier::sync`] | |
+/// | [`Output::Digest`] | | [`Applier::digest`] | |
+/// | [`Output::TryMigration`] | | [`Applier::try_migration`] | |
 ///
-/// A single voter elects itself. This loop simulates five seconds and carries out only the writes. A real
-/// driver carries out each output.
+/// A single voter elects itself. This loop simulates five seconds, and carries out only the writes and the
+/// applies. A real driver carries out each output.
 ///
 /// ```
-/// use quorate_raft::engine::{BootId, Core, Engine, EngineOutput, Input, Output, Time};
+/// use quorate_raft::config::Draws;
+/// use quorate_raft::engine::{Applier, BootId, Core, Engine, Input, Output, Time};
 /// use quorate_raft::status::RoleKind;
 /// use quorate_raft::storage::{Memory, Storage};
 /// use quorate_raft::Config;
+/// # use quorate_raft::state_machine::{Bytes, RestoreError};
+/// # #[derive(Default)]
+/// # struct Register(Bytes);
+/// # impl quorate_raft::StateMachine for Register {
+/// #     type Command = Bytes;
+/// #     type Response = Bytes;
+/// #     fn apply(&mut self, batch: Vec<Bytes>) -> Vec<Bytes> {
+/// #         batch.into_iter().map(|value| std::mem::replace(&mut self.0, value)).collect()
+/// #     }
+/// #     fn snapshot(&self) -> Bytes { self.0.clone() }
+/// #     fn restore(&mut self, data: Bytes) -> Result<(), RestoreError> { self.0 = data; Ok(()) }
+/// # }
 ///
 /// let config = Config::new(1).members([(1, "db1:7000")]);
 /// let mut storage = Memory::new(1);
-/// let mut engine = Engine::new(config, storage.recover()?, BootId::new(1), 7, Time::ZERO)?;
+/// let mut applier = Applier::new(Register::default())?;
+/// let draws = Draws { boot: BootId::new(1), seed: 7 };
+/// let (mut engine, _snapshots) =
+///     Engine::new(config, storage.recover()?, &storage, &mut applier, draws, Time::ZERO)?;
 /// while let Some(now) = engine.deadline().filter(|at| *at < Time::from_millis(5_000)) {
-///     engine.handle(now, Input::Deadline.into());
+///     engine.handle(now, Input::Deadline);
 ///     while let Some(output) = engine.poll() {
-///         if let EngineOutput::Raft(Output::Persist(write)) = output {
-///             storage.write(&write)?;
-///             storage.sync()?;
-///             engine.handle(now, Input::Persisted(write.id).into());
+///         match output {
+///             Output::Persist(write) => {
+///                 storage.write(&write)?;
+///                 storage.sync()?;
+///                 engine.handle(now, Input::Persisted(write.id));
+///             }
+///             Output::Apply(batch) => {
+///                 applier.apply(batch)?;
+///                 engine.handle(now, Input::Applied(applier.applied().index));
+///             }
+///             _ => {}
 ///         }
 ///     }
 /// }
@@ -147,6 +169,7 @@ pub struct Engine {
     state: State,
     consensus: Consensus,
     parts: Parts,
+    setup: Arc<Setup>,
 }
 
 impl Engine {
@@ -253,41 +276,6 @@ impl Engine {
         self.parts.proposals.deadline().is_some() || self.consensus.reads.deadline().is_some()
     }
 
-    fn input(&mut self, input: Input) {
-        let Self { state, consensus, parts } = self;
-        match input {
-            Input::Deadline if parts.sleep.is_asleep() => {}
-            Input::Deadline => self.check_deadlines(),
-            Input::Propose { id, command } => {
-                let command = EncodedCommand {
-                    bytes: command,
-                    required_version: 0,
-                    growth: 0,
-                    priority: Priority::Normal,
-                };
-                parts.proposals.propose(state, &parts.vocabularies, id, command);
-            }
-            Input::Read { id } => self.read(id, ReadLevel::Linearizable),
-            Input::Persisted(id) => consensus.persisted(state, parts, id),
-            Input::Loaded { request, entries } => match request.purpose {
-                LoadPurpose::Send(to) => replication::entries_loaded(state, to, request, entries),
-                LoadPurpose::Apply => {
-                    if let Some(batch) = consensus.applying.loaded(state, request, &entries) {
-                        self.apply(batch);
-                    }
-                }
-            },
-            Input::SnapshotLoaded { to, meta, total, offset, data } => {
-                replication::chunk_loaded(state, parts, to, Chunk { meta, total, offset, data });
-            }
-            Input::Applied(index) => consensus.applying.report(index),
-            Input::SnapshotTaken { last, data } => {
-                let bytes = data.len() as u64;
-                self.snapshot_taken(last, data, Some(bytes));
-            }
-        }
-    }
-
     fn read(&mut self, id: ReadId, level: ReadLevel) {
         let Self { state, consensus, parts } = self;
         if parts.repairs.is_quarantined() {
@@ -324,6 +312,9 @@ impl Engine {
             Completion::Taken { last, data, bytes } => {
                 self.snapshot_taken(last, data, Some(bytes));
                 self.finish_rewrite();
+            }
+            Completion::Loaded { to, meta, total, offset, data } => {
+                replication::chunk_loaded(state, parts, to, Chunk { meta, total, offset, data });
             }
             Completion::Synced { last, size_bytes } => {
                 state.driver.database_bytes = size_bytes;
@@ -404,38 +395,45 @@ impl Engine {
 }
 
 impl Core for Engine {
-    type Input = EngineInput;
-    type Output = EngineOutput;
+    type Input = Input;
+    type Output = Output;
 
-    fn handle(&mut self, now: Time, input: EngineInput) {
+    fn handle(&mut self, now: Time, input: Input) {
         self.state.now = self.state.now.max(now);
         self.state.dirty = true;
-        if let EngineInput::Raft(Input::Propose { .. } | Input::Read { .. })
-        | EngineInput::Propose { .. }
-        | EngineInput::Read { .. }
-        | EngineInput::Admin { .. } = input
-        {
+        if let Input::Propose { .. } | Input::Read { .. } | Input::Admin { .. } = input {
             self.wake(Wake::AndTellLeader);
         }
-        let Self { state, parts, .. } = self;
+        let Self { state, consensus, parts, .. } = self;
         match input {
             _ if state.is_stopped() => {}
-            EngineInput::Raft(input) => self.input(input),
-            EngineInput::Received { from, envelope } => self.receive(from, envelope),
-            EngineInput::Propose { id, command } => {
+            Input::Deadline if parts.sleep.is_asleep() => {}
+            Input::Deadline => self.check_deadlines(),
+            Input::Persisted(id) => consensus.persisted(state, parts, id),
+            Input::Loaded { request, entries } => match request.purpose {
+                LoadPurpose::Send(to) => replication::entries_loaded(state, to, request, entries),
+                LoadPurpose::Apply => {
+                    if let Some(batch) = consensus.applying.loaded(state, request, &entries) {
+                        self.apply(batch);
+                    }
+                }
+            },
+            Input::Applied(index) => consensus.applying.report(index),
+            Input::Received { from, envelope } => self.receive(from, envelope),
+            Input::Propose { id, command } => {
                 parts.proposals.propose(state, &parts.vocabularies, id, command)
             }
-            EngineInput::Unsent(envelope) => parts.proposals.unsent(state, &envelope),
-            EngineInput::Read { id, level } => self.read(id, level),
-            EngineInput::Admin { id, request } => self.admin_request(id, request),
-            EngineInput::DuplicateNode(node) => parts.member_list.duplicates.observed(state, node),
-            EngineInput::Stranger { dialled, found } => {
+            Input::Unsent(envelope) => parts.proposals.unsent(state, &envelope),
+            Input::Read { id, level } => self.read(id, level),
+            Input::Admin { id, request } => self.admin_request(id, request),
+            Input::DuplicateNode(node) => parts.member_list.duplicates.observed(state, node),
+            Input::Stranger { dialled, found } => {
                 let Parts { handshake, admin, versions, clocks, .. } = parts;
                 handshake.stranger_found(state, admin, versions, clocks, dialled, found);
             }
-            EngineInput::WallClock(time) => parts.clocks.set_wall_clock(state, time),
-            EngineInput::Snapshot(done) => self.task_done(done),
-            EngineInput::Liveness { node, is_up } => {
+            Input::WallClock(time) => parts.clocks.set_wall_clock(state, time),
+            Input::Snapshot(done) => self.task_done(done),
+            Input::Liveness { node, is_up } => {
                 if parts.sleep.liveness_changed(state, node, is_up) {
                     self.wake(Wake::Alone);
                 }
@@ -445,7 +443,7 @@ impl Core for Engine {
     }
 
     #[inline]
-    fn poll(&mut self) -> Option<EngineOutput> {
+    fn poll(&mut self) -> Option<Output> {
         while self.state.dirty && !self.state.is_stopped() {
             self.state.dirty = false;
             self.flush();

@@ -4,7 +4,7 @@ mod net;
 
 use quorate_core::Rng;
 use quorate_raft::Config;
-use quorate_raft::engine::{AdminRequest, EngineInput, Envelope};
+use quorate_raft::engine::{AdminRequest, Envelope, Input};
 use quorate_raft::members::Change;
 use quorate_raft::wire::Payload;
 
@@ -174,7 +174,7 @@ fn a_failed_transfer_suspends_the_lease_until_its_request_expires() {
 
     let term = net.status(1).term;
     assert!(net.run_until(|net| net.last(2) == net.last(1)));
-    net.input(2, EngineInput::Received { from: 1.into(), envelope: net.dropped[0].clone() });
+    net.input(2, Input::Received { from: 1.into(), envelope: net.dropped[0].clone() });
     assert_eq!(net.status(2).term, term);
 }
 

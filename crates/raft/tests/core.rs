@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, StoreId, Time};
-use quorate_raft::engine::{Engine, EngineInput, EngineOutput, Envelope, Input, Output, ProposalId, ReadId};
+use quorate_raft::engine::{Engine, Envelope, Input, Output, ProposalId, ReadId, ReadLevel};
 use quorate_raft::status::RoleKind;
-use quorate_raft::storage::{EntryPayload, Recovered};
+use quorate_raft::storage::{Entry, EntryPayload, Recovered};
 use quorate_raft::{Config, ProposeError};
 
 use crate::engines;
@@ -15,6 +15,7 @@ use crate::engines;
 /// Nodes whose messages are delivered in order, at once, unless the link is cut.
 struct Nodes {
     rafts: BTreeMap<NodeId, Engine>,
+    logs: BTreeMap<NodeId, Vec<Entry>>,
     now: Time,
     wires: VecDeque<(NodeId, NodeId, Envelope)>,
     cut: Vec<NodeId>,
@@ -34,6 +35,7 @@ impl Nodes {
         });
         Self {
             rafts: rafts.collect(),
+            logs: BTreeMap::new(),
             now: Time::ZERO,
             wires: VecDeque::new(),
             cut: Vec::new(),
@@ -50,7 +52,7 @@ impl Nodes {
 
     fn handle(&mut self, node: NodeId, input: Input) {
         let now = self.now;
-        self.raft(node).handle(now, input.into());
+        self.raft(node).handle(now, input);
         self.settle();
     }
 
@@ -66,24 +68,27 @@ impl Nodes {
             let Some((from, to, envelope)) = self.wires.pop_front() else { break };
             if !self.cut.contains(&from) && !self.cut.contains(&to) {
                 self.sent += 1;
-                self.rafts
-                    .get_mut(&to)
-                    .expect("a node")
-                    .handle(self.now, EngineInput::Received { from, envelope });
+                self.rafts.get_mut(&to).expect("a node").handle(self.now, Input::Received { from, envelope });
             }
         }
     }
 
-    fn carry_out(&mut self, node: NodeId, output: EngineOutput) {
+    fn carry_out(&mut self, node: NodeId, output: Output) {
         let now = self.now;
         let raft = self.rafts.get_mut(&node).expect("a node");
-        let output = match output {
-            EngineOutput::Raft(output) => output,
-            EngineOutput::Send { to, envelope } => return self.wires.push_back((node, to, envelope)),
-            other => panic!("not expected here: {other:?}"),
-        };
         match output {
-            Output::Persist(write) => raft.handle(now, Input::Persisted(write.id).into()),
+            Output::Send { to, envelope } => self.wires.push_back((node, to, envelope)),
+            Output::Load(request) => {
+                let is_wanted = |entry: &&Entry| (request.from..request.to).contains(&entry.id.index);
+                let entries = self.logs[&node].iter().filter(is_wanted).take(1).cloned().collect();
+                raft.handle(now, Input::Loaded { request, entries });
+            }
+            Output::Persist(write) => {
+                let log = self.logs.entry(node).or_default();
+                log.retain(|entry| write.truncate_from.is_none_or(|from| entry.id.index < from));
+                log.extend(write.entries);
+                raft.handle(now, Input::Persisted(write.id));
+            }
             Output::Apply(batch) => {
                 let last = batch.last().expect("a batch is not empty").id.index;
                 for committed in batch {
@@ -94,7 +99,7 @@ impl Nodes {
                         self.answers.push((node, id, Ok(())));
                     }
                 }
-                raft.handle(now, Input::Applied(last).into());
+                raft.handle(now, Input::Applied(last));
             }
             Output::ProposalFailed { id, error } => self.answers.push((node, id, Err(error))),
             Output::ReadReady { id } => self.reads.push((node, id, true)),
@@ -133,13 +138,13 @@ impl Nodes {
         let command = Bytes::from(vec![0; 256 << 10]);
         for id in 0..count {
             self.raft(node)
-                .handle(now, Input::Propose { id: ProposalId(id), command: command.clone() }.into());
+                .handle(now, Input::Propose { id: ProposalId(id), command: command.clone().into() });
         }
     }
 
     fn propose(&mut self, node: NodeId, id: u64) {
         let command = Bytes::from(format!("command {id}"));
-        self.handle(node, Input::Propose { id: ProposalId(id), command });
+        self.handle(node, Input::Propose { id: ProposalId(id), command: command.into() });
     }
 }
 
@@ -150,7 +155,7 @@ fn one_node_alone_commits() {
     let leader = nodes.leader();
     nodes.propose(leader, 1);
     assert_eq!(nodes.answers, [(leader, ProposalId(1), Ok(()))]);
-    nodes.handle(leader, Input::Read { id: ReadId(1) });
+    nodes.handle(leader, Input::Read { id: ReadId(1), level: ReadLevel::Linearizable });
     assert_eq!(nodes.reads, [(leader, ReadId(1), true)]);
 }
 
@@ -160,7 +165,7 @@ fn any_node_takes_proposals_and_reads() {
     nodes.run(Duration::from_secs(1));
     for node in 1..=3 {
         nodes.propose(NodeId::new(node), node);
-        nodes.handle(NodeId::new(node), Input::Read { id: ReadId(node) });
+        nodes.handle(NodeId::new(node), Input::Read { id: ReadId(node), level: ReadLevel::Linearizable });
     }
     nodes.run(Duration::from_millis(200));
     assert_eq!(nodes.answers.len(), 3);
@@ -197,7 +202,7 @@ fn without_a_quorum_proposals_and_reads_end_in_time() {
     let leader = nodes.leader();
     nodes.cut = nodes.rafts.keys().copied().filter(|node| *node != leader).collect();
     nodes.propose(leader, 1);
-    nodes.handle(leader, Input::Read { id: ReadId(1) });
+    nodes.handle(leader, Input::Read { id: ReadId(1), level: ReadLevel::Linearizable });
     nodes.run(Duration::from_secs(7));
     assert_eq!(nodes.answers, [(leader, ProposalId(1), Err(ProposeError::TimedOut))]);
     assert_eq!(nodes.reads, [(leader, ReadId(1), false)]);
@@ -215,12 +220,11 @@ fn proposals_at_one_wake_up_share_a_write_and_a_broadcast() {
     let raft = nodes.rafts.get_mut(&leader).unwrap();
     for id in 0..64 {
         let command = Bytes::from_static(b"x");
-        raft.handle(now, Input::Propose { id: ProposalId(id), command }.into());
+        raft.handle(now, Input::Propose { id: ProposalId(id), command: command.into() });
     }
-    let outputs: Vec<EngineOutput> = std::iter::from_fn(|| raft.poll()).collect();
-    let writes =
-        outputs.iter().filter(|output| matches!(output, EngineOutput::Raft(Output::Persist(_)))).count();
-    let sends = outputs.iter().filter(|output| matches!(output, EngineOutput::Send { .. })).count();
+    let outputs: Vec<Output> = std::iter::from_fn(|| raft.poll()).collect();
+    let writes = outputs.iter().filter(|output| matches!(output, Output::Persist(_))).count();
+    let sends = outputs.iter().filter(|output| matches!(output, Output::Send { .. })).count();
     assert_eq!((writes, sends), (1, 2));
 }
 

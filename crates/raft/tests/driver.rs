@@ -388,7 +388,7 @@ async fn a_command_that_the_storage_cannot_hold_is_refused() {
     let draws = Draws { boot: BootId::new(1), seed: 1 };
     let machine = cluster::Journal::default();
     let error = Node::start_with(Config::new(1), disk, machine, links, draws).await;
-    assert!(matches!(error, Err(StartError::Config(error)) if error.field == "command_bytes_max"));
+    assert!(matches!(error, Err(StartError::Config(error)) if error.field() == "command_bytes_max"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -399,7 +399,7 @@ async fn a_member_list_that_the_storage_cannot_hold_is_refused() {
     let links = Arc::new(MemoryHub::new().links(1));
     let draws = Draws { boot: BootId::new(1), seed: 1 };
     let error = Node::start_with(config, disk, cluster::Journal::default(), links, draws).await;
-    assert!(matches!(error, Err(StartError::Config(error)) if error.field == "members"));
+    assert!(matches!(error, Err(StartError::Config(error)) if error.field() == "members"));
 }
 
 #[cfg(feature = "wal")]
@@ -522,7 +522,7 @@ async fn a_transport_is_free_again_after_a_shutdown() {
         soon(node.shutdown()).await;
     }
     let error = Node::start(Config::new(2), disk, cluster::Journal::default(), transport).await;
-    assert!(matches!(error, Err(StartError::Config(error)) if error.field == "node"));
+    assert!(matches!(error, Err(StartError::Config(error)) if error.field() == "node"));
 }
 
 #[cfg(feature = "wal")]
@@ -581,7 +581,7 @@ async fn a_wrong_configuration_is_named() {
     cluster.nodes[0].take().expect("it runs").shutdown().await;
     cluster.tune = |config| config.heartbeat_interval = Duration::ZERO;
     let error = cluster.start(1).await.expect_err("it can't work");
-    assert!(matches!(&error, StartError::Config(error) if error.field == "heartbeat_interval"), "{error}");
+    assert!(matches!(&error, StartError::Config(error) if error.field() == "heartbeat_interval"), "{error}");
 }
 
 #[tokio::test]

@@ -2,21 +2,27 @@
 
 use bytes::Bytes;
 use quorate_core::{BootId, Time};
+use quorate_raft::config::Draws;
 use quorate_raft::engine::{Applier, Engine, Snapshots};
 use quorate_raft::state_machine::RestoreError;
 use quorate_raft::storage::{Memory, Recovered};
 use quorate_raft::{Config, StateMachine};
 
-/// The node's ID is its random seed.
-///
-/// A cluster forms in format 2.1 only if each engine has a state machine. The engine gets one without state,
-/// and the test applies the entries itself.
+/// The engine gets a state machine without state, and the test applies the entries itself. The node's ID is its
+/// random seed.
 pub(crate) fn start(config: Config, recovered: Recovered, boot: BootId, now: Time) -> (Engine, Snapshots) {
-    let seed = config.node.get();
-    let mut engine = Engine::new(config, recovered, boot, seed, now).expect("a node starts");
+    let draws = Draws { boot, seed: config.node.get() };
+    start_with(config, recovered, draws, now)
+}
+
+pub(crate) fn start_with(
+    config: Config,
+    recovered: Recovered,
+    draws: Draws,
+    now: Time,
+) -> (Engine, Snapshots) {
     let mut applier = Applier::new(Stateless).expect("there is no state to load");
-    let snapshots = engine.attach(&mut applier, &Memory::new(0)).expect("an empty state fits any log");
-    (engine, snapshots)
+    Engine::new(config, recovered, &Memory::new(0), &mut applier, draws, now).expect("a node starts")
 }
 
 /// Whether the node knows that its cluster has committed format 2.1.

@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{BootId, Core, Fingerprint, NodeId, StoreId, Time};
 use quorate_raft::Config;
-use quorate_raft::engine::{Engine, EngineInput, EngineOutput, Envelope, Input, Output, ProposalId};
+use quorate_raft::engine::{Engine, Envelope, Input, Output, ProposalId};
 use quorate_raft::status::{RoleKind, Status};
 use quorate_raft::storage::{
     Entry, EntryId, EntryPayload, HardState, Index, Recovered, Term, TermRun, Write,
@@ -109,14 +109,14 @@ impl Replica {
         // Message headers depend on which peers were heard, and fingerprints do not cover that. So all are
         // heard from the start.
         for Mail { from, envelope, .. } in cluster.hellos.iter().filter(|mail| mail.to == start.node) {
-            replica.raft.handle(start.now, EngineInput::Received { from: *from, envelope: envelope.clone() });
+            replica.raft.handle(start.now, Input::Received { from: *from, envelope: envelope.clone() });
         }
         replica.drain(start.now);
         replica
     }
 
-    fn input(&mut self, now: Time, input: impl Into<EngineInput>) {
-        self.raft.handle(now, input.into());
+    fn input(&mut self, now: Time, input: Input) {
+        self.raft.handle(now, input);
         self.drain(now);
     }
 
@@ -141,19 +141,30 @@ impl Replica {
     fn drain(&mut self, now: Time) {
         while let Some(output) = self.raft.poll() {
             match output {
-                EngineOutput::Send { to, envelope } if self.is_delivered(&envelope) => {
+                Output::Send { to, envelope } if self.is_delivered(&envelope) => {
                     self.actions.push_back(Action::Send { to, message: envelope });
                 }
-                EngineOutput::Stop(reason) => panic!("n{} stops: {reason}", self.id),
-                EngineOutput::Raft(Output::Persist(write)) => {
+                Output::Stop(reason) => panic!("n{} stops: {reason}", self.id),
+                Output::Persist(write) => {
                     self.pending.push_back(write);
                     let (delay, task) = (Duration::ZERO, Task::Persist);
                     self.actions.push_back(Action::After { delay, task });
                 }
-                EngineOutput::Raft(Output::Apply(batch)) => {
+                Output::Apply(batch) => {
                     if let Some(last) = batch.last() {
-                        self.raft.handle(now, Input::Applied(last.id.index).into());
+                        self.raft.handle(now, Input::Applied(last.id.index));
                     }
+                }
+                Output::Load(request) => {
+                    let mut stored = self.stored.clone();
+                    self.pending.iter().for_each(|write| stored.write(write));
+                    let mut entries = stored.log;
+                    entries.retain(|entry| (request.from..request.to).contains(&entry.id.index));
+                    // The limit of a scope is either one entry or all.
+                    if request.max_bytes <= 1 {
+                        entries.truncate(1);
+                    }
+                    self.raft.handle(now, Input::Loaded { request, entries });
                 }
                 _ => {}
             }
@@ -173,13 +184,11 @@ impl Node for Replica {
 
     fn handle(&mut self, now: Time, event: Event<Self>) {
         match event {
-            Event::Message { from, message } => {
-                self.input(now, EngineInput::Received { from, envelope: message })
-            }
+            Event::Message { from, message } => self.input(now, Input::Received { from, envelope: message }),
             Event::Deadline => self.time_out(now),
             Event::Task(Task::Propose(number)) => {
                 let command = Bytes::copy_from_slice(&number.to_be_bytes());
-                self.input(now, Input::Propose { id: ProposalId(number), command });
+                self.input(now, Input::Propose { id: ProposalId(number), command: command.into() });
             }
             Event::Task(Task::Persist) => {
                 if let Some(write) = self.pending.pop_front() {
@@ -216,9 +225,9 @@ impl Node for Replica {
         // Complete the pending writes to reveal the outputs that wait for them.
         if let Some(last) = self.pending.back() {
             let mut later = self.raft.clone();
-            later.handle(Time::ZERO, Input::Persisted(last.id).into());
+            later.handle(Time::ZERO, Input::Persisted(last.id));
             while let Some(output) = later.poll() {
-                if let EngineOutput::Send { to, envelope } = output {
+                if let Output::Send { to, envelope } = output {
                     let (head, payloads) = envelope.encode_parts();
                     state.write_u64(to.get());
                     state.write(&head);
@@ -344,7 +353,7 @@ impl Cluster {
         cluster.elect(&mut nodes);
         assert!(nodes.values().all(engines::is_in_current_format));
         for (id, mut node) in cluster.start_all() {
-            node.handle(Time::ZERO, Input::Deadline.into());
+            node.handle(Time::ZERO, Input::Deadline);
             let hellos = cluster.drain(id, &mut node, Time::ZERO);
             cluster.hellos.extend(hellos);
         }
@@ -367,12 +376,12 @@ impl Cluster {
         while nodes[&1].status().role != RoleKind::Leader {
             let now = nodes[&1].deadline().expect("an initial member has a timer");
             assert!(now < Time::from_millis(60_000), "the cluster does not form");
-            let mut inputs = VecDeque::from([(1, EngineInput::from(Input::Deadline))]);
+            let mut inputs = VecDeque::from([(1, Input::Deadline)]);
             while let Some((id, input)) = inputs.pop_front() {
                 let node = nodes.get_mut(&id).expect("a node");
                 node.handle(now, input);
                 for Mail { from, to, envelope } in self.drain(id, node, now) {
-                    inputs.push_back((to.get(), EngineInput::Received { from, envelope }));
+                    inputs.push_back((to.get(), Input::Received { from, envelope }));
                 }
             }
         }
@@ -383,12 +392,10 @@ impl Cluster {
         let mut sent = Vec::new();
         while let Some(output) = node.poll() {
             match output {
-                EngineOutput::Send { to, envelope } => {
-                    sent.push(Mail { from: NodeId::new(id), to, envelope })
-                }
-                EngineOutput::Raft(Output::Persist(write)) => {
+                Output::Send { to, envelope } => sent.push(Mail { from: NodeId::new(id), to, envelope }),
+                Output::Persist(write) => {
                     self.stored.get_mut(&id).expect("a node").write(&write);
-                    node.handle(now, Input::Persisted(write.id).into());
+                    node.handle(now, Input::Persisted(write.id));
                 }
                 _ => {}
             }

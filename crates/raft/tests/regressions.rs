@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, StoreId, Time};
-use quorate_raft::engine::{Engine, EngineInput, EngineOutput, Input, Output, ProposalId, ReadId};
+use quorate_raft::engine::{Engine, Input, Output, ProposalId, ReadId, ReadLevel, Snapshots};
 use quorate_raft::status::{Event, RoleKind};
-use quorate_raft::storage::{EntryId, Recovered, SnapshotMeta, TermRun, WriteId};
+use quorate_raft::storage::{
+    EntryId, Memory, Recovered, Snapshot, SnapshotMeta, Storage, TermRun, Write, WriteId,
+};
 use quorate_raft::wire::{Payload, SnapshotProgress};
 use quorate_raft::{Config, ProposeError};
 
@@ -19,6 +21,7 @@ use self::peers::{OTHER, PEER, Peers, THIS, config, form_cluster};
 /// One node of three, with its last write, its outputs and the Raft messages that it has sent.
 struct Alone {
     raft: Engine,
+    snapshots: Snapshots,
     peers: Peers,
     now: Time,
     written: Option<WriteId>,
@@ -29,9 +32,10 @@ struct Alone {
 
 impl Alone {
     fn new(config: Config, (recovered, peers): (Recovered, Peers)) -> Self {
-        let raft = Engine::new(config, recovered, BootId::new(9), 1, Time::ZERO).expect("the node starts");
+        let (raft, snapshots) = crate::engines::start(config, recovered, BootId::new(9), Time::ZERO);
         let mut alone = Self {
             raft,
+            snapshots,
             peers,
             now: Time::ZERO,
             written: None,
@@ -68,40 +72,47 @@ impl Alone {
 
     fn from(&mut self, from: NodeId, term: u64, payload: Payload) {
         let envelope = self.peers.envelope(from, self.peers.store(from), term, payload);
-        self.handle(EngineInput::Received { from, envelope });
+        self.handle(Input::Received { from, envelope });
     }
 
-    fn handle(&mut self, input: impl Into<EngineInput>) {
-        self.raft.handle(self.now, input.into());
+    fn handle(&mut self, input: Input) {
+        self.raft.handle(self.now, input);
         self.settle();
     }
 
     fn settle(&mut self) {
         while let Some(output) = self.raft.poll() {
-            let output = match output {
-                EngineOutput::Raft(output) => output,
-                EngineOutput::Send { envelope, .. } => {
-                    self.payloads.extend(envelope.message().map(|message| message.payload.clone()));
-                    continue;
-                }
-                other => panic!("not expected here: {other:?}"),
-            };
+            if let Output::Send { envelope, .. } = &output {
+                self.payloads.extend(envelope.message().map(|message| message.payload.clone()));
+                continue;
+            }
             if let Output::Persist(write) = &output {
                 self.written = Some(write.id);
                 if self.durable {
-                    self.raft.handle(self.now, Input::Persisted(write.id).into());
+                    self.raft.handle(self.now, Input::Persisted(write.id));
                 }
             }
             if let Output::Load(request) = &output {
                 let entries = self.peers.entries(request.from..request.to);
-                self.raft.handle(self.now, Input::Loaded { request: *request, entries }.into());
+                self.raft.handle(self.now, Input::Loaded { request: *request, entries });
             }
             if let Output::Apply(batch) = &output {
                 let last = batch.last().expect("a batch is not empty").id.index;
-                self.raft.handle(self.now, Input::Applied(last).into());
+                self.raft.handle(self.now, Input::Applied(last));
             }
             self.outputs.push(output);
         }
+    }
+
+    /// Takes the only pending read of a chunk, and answers it from this snapshot.
+    fn load_chunk(&mut self, meta: SnapshotMeta, total: usize) {
+        let task = |output| if let Output::Snapshot(task) = output { Some(task) } else { None };
+        let [task] = Vec::from_iter(self.outputs.drain(..).filter_map(task)).try_into().expect("one read");
+        let mut storage = Memory::new(1);
+        let snapshot = Some(Snapshot { meta, data: vec![0; total].into() });
+        storage.write(&Write { snapshot, ..Write::default() }).expect("a memory takes writes");
+        let loaded = self.snapshots.run(task, &mut storage).expect("a memory is read");
+        self.handle(loaded.expect("it has the chunk"));
     }
 
     fn forget(&mut self) {
@@ -138,27 +149,22 @@ fn compacted() -> (Recovered, Peers) {
 fn a_shorter_snapshot_replaces_one_that_is_being_sent() {
     let (recovered, peers) = compacted();
     let membership = recovered.snapshot.clone().expect("the log is compacted").membership;
-    let mut leader = Alone::new(config(THIS), (recovered, peers)).lead();
+    let mut settings = config(THIS);
+    settings.snapshot_chunk_bytes = 600;
+    let mut leader = Alone::new(settings, (recovered, peers)).lead();
     leader.handle(Input::Applied(100));
     let term = leader.raft.status().term;
     leader.from(PEER, term, Payload::AppendRejected { previous: 100, hint: EntryId::ZERO });
-    let piece = |last: EntryId, total: u64, offset: u64, size: usize| Input::SnapshotLoaded {
-        to: PEER,
-        meta: SnapshotMeta { last, membership: membership.clone() },
-        total,
-        offset,
-        data: Bytes::from(vec![0; size]),
-    };
+    let meta = |last| SnapshotMeta { last, membership: membership.clone() };
     let (old, new) = (EntryId::new(1, 100), EntryId::new(term, 101));
-    leader.handle(piece(old, 1_000, 0, 600));
+    leader.load_chunk(meta(old), 1_000);
     let progress = SnapshotProgress::Received(600);
     leader.from(PEER, term, Payload::SnapshotReply { last: old, progress });
-    leader.forget();
-    // The new snapshot ends before the requested offset.
-    leader.handle(piece(new, 50, 50, 0));
-    let asks = |output: &&Output| matches!(output, Output::LoadSnapshot { offset: 0, .. });
-    assert_eq!(leader.outputs.iter().filter(asks).count(), 1, "it begins again: {:?}", leader.outputs);
-    leader.handle(piece(new, 50, 0, 50));
+    leader.payloads.clear();
+    // The new snapshot ends before the requested offset, so the leader begins again.
+    leader.load_chunk(meta(new), 50);
+    assert_eq!(leader.payloads, []);
+    leader.load_chunk(meta(new), 50);
     assert_eq!(leader.sent(|payload| matches!(payload, Payload::Snapshot { total: 50, offset: 0, .. })), 1);
 }
 
@@ -169,7 +175,7 @@ fn the_vote_of_another_disk_does_not_count() {
     let term = candidate.raft.status().term;
     let vote = Payload::VoteReply { granted: true };
     let envelope = candidate.peers.envelope(OTHER, StoreId::new(33), term, vote.clone());
-    candidate.handle(EngineInput::Received { from: OTHER, envelope });
+    candidate.handle(Input::Received { from: OTHER, envelope });
     assert_eq!(candidate.raft.status().role, RoleKind::Candidate);
     candidate.from(PEER, term, vote);
     assert_eq!(candidate.raft.status().role, RoleKind::Leader);
@@ -196,7 +202,7 @@ fn a_leader_whose_disk_hangs_refuses_proposals_and_steps_down() {
     leader.durable = false;
     let term = leader.raft.status().term;
     for id in 0..200 {
-        leader.handle(Input::Propose { id: ProposalId(id), command: Bytes::from(vec![0; 100]) });
+        leader.handle(Input::Propose { id: ProposalId(id), command: Bytes::from(vec![0; 100]).into() });
         // The followers commit everything without this node's disk.
         let matched = leader.raft.status().last.index;
         leader.from(PEER, term, Payload::AppendAccepted { matched });
@@ -231,7 +237,7 @@ fn each_forwarded_proposal_is_answered_once_for_any_leader_response() {
     let mut follower = Alone::founded();
     follower.from(PEER, 3, Payload::Append { previous: EntryId::new(1, 2), commit: 2, entries: Vec::new() });
     for id in 0..3 {
-        follower.handle(Input::Propose { id: ProposalId(id), command: Bytes::from_static(b"x") });
+        follower.handle(Input::Propose { id: ProposalId(id), command: Bytes::from_static(b"x").into() });
     }
     assert_eq!(follower.sent(|payload| matches!(payload, Payload::Forward { .. })), 3);
     let boot = BootId::new(9);
@@ -256,7 +262,7 @@ fn an_unrequested_read_round_confirms_nothing() {
     let term = leader.raft.status().term;
     leader.from(PEER, term, Payload::HeartbeatReply { round: u64::MAX, last: 3 });
     leader.from(PEER, term, Payload::AppendAccepted { matched: 3 });
-    leader.handle(Input::Read { id: ReadId(1) });
+    leader.handle(Input::Read { id: ReadId(1), level: ReadLevel::Linearizable });
     assert!(!leader.outputs.iter().any(|output| matches!(output, Output::ReadReady { .. })));
     leader.from(PEER, term, Payload::HeartbeatReply { round: 1, last: 3 });
     assert!(leader.outputs.iter().any(|output| matches!(output, Output::ReadReady { .. })));

@@ -16,7 +16,7 @@ use quorate_quorum::config::Start;
 use quorate_quorum::storage::{Key, Recovered, Scanned, Storage, StorageError, Write};
 use quorate_quorum::view::Member;
 use quorate_quorum::{Keyspace, KeyspaceId, MemoryStorage, Store, View};
-use quorate_raft::seed::{Autopilot, Doubt};
+use quorate_raft::seed::{Autopilot, WaitReason};
 use quorate_raft::storage::Memory;
 use quorate_raft::{Config, Handle, Node, Seed};
 use quorate_transport::faulty::{Faults, Faulty};
@@ -160,9 +160,9 @@ impl Process {
         (position.ok().and_then(Result::ok), put.is_ok_and(|put| put.is_some()))
     }
 
-    pub(super) fn foreign_cluster(&self) -> Option<Doubt> {
+    pub(super) fn foreign_cluster(&self) -> Option<WaitReason> {
         let doubts = [self.raft.doubt(), self.registry.raft().doubt()];
-        doubts.into_iter().flatten().find(|doubt| matches!(doubt, Doubt::ForeignCluster(_)))
+        doubts.into_iter().flatten().find(|doubt| matches!(doubt, WaitReason::ForeignCluster(_)))
     }
 
     pub(super) fn listed(&self) -> Vec<NodeId> {

@@ -1,10 +1,7 @@
 use std::collections::VecDeque;
 
-use quorate_core::NodeId;
-use quorate_raft::engine::{
-    ApplyError, EngineInput, Input, LoadRequest, SnapshotReader, SnapshotTask, Snapshots,
-};
-use quorate_raft::storage::{Snapshot, SnapshotMeta, Storage, StorageError, Write, WriteId};
+use quorate_raft::engine::{ApplyError, Input, LoadRequest, SnapshotReader, SnapshotTask, Snapshots};
+use quorate_raft::storage::{SnapshotMeta, Storage, StorageError, Write, WriteId};
 
 use super::medium::Medium;
 use super::shadow::{Shadow, Written};
@@ -16,9 +13,8 @@ pub(super) struct Disk {
     pub(super) medium: Medium,
     queue: VecDeque<Job>,
     /// Snapshots that were read for the state machine.
-    pub(super) opened: VecDeque<Opened>,
-    /// `None` behind a plain driver.
-    pub(super) snapshots: Option<Snapshots>,
+    pub(super) opened: VecDeque<SnapshotReader>,
+    pub(super) snapshots: Snapshots,
     newest: Option<WriteId>,
     pub(super) busy: bool,
     pub(super) ledger: Ledger,
@@ -37,24 +33,13 @@ pub struct Ledger {
 pub(super) enum Job {
     Write(Box<Write>, Written),
     Load(LoadRequest),
-    LoadSnapshot {
-        to: NodeId,
-        offset: u64,
-        max_bytes: usize,
-    },
     /// Reads the newest snapshot for the state machine, as of this place in the order of writes.
     Restore(SnapshotMeta),
     Snapshot(SnapshotTask),
 }
 
-#[derive(Debug)]
-pub(super) enum Opened {
-    Whole(Option<Snapshot>),
-    Stream(Box<SnapshotReader>),
-}
-
 impl Disk {
-    pub(super) fn new(medium: Medium, durable: Shadow, snapshots: Option<Snapshots>) -> Self {
+    pub(super) fn new(medium: Medium, durable: Shadow, snapshots: Snapshots) -> Self {
         let ledger = Ledger { durable, unsynced: Vec::new() };
         Self {
             medium,
@@ -77,7 +62,7 @@ impl Disk {
 
     /// Executes the queued jobs without syncing. Loads are answered immediately. Returns whether a sync must
     /// follow.
-    pub(super) fn write(&mut self, answers: &mut Vec<EngineInput>) -> Result<bool, ApplyError> {
+    pub(super) fn write(&mut self, answers: &mut Vec<Input>) -> Result<bool, ApplyError> {
         for job in self.queue.drain(..) {
             match job {
                 Job::Write(write, written) => {
@@ -88,34 +73,12 @@ impl Disk {
                 }
                 Job::Load(request) => {
                     let entries = self.medium.storage.entries(request.from, request.to, request.max_bytes)?;
-                    answers.push(Input::Loaded { request, entries }.into());
+                    answers.push(Input::Loaded { request, entries });
                 }
-                Job::Restore(meta) => self.opened.push_back(match &self.snapshots {
-                    Some(snapshots) => {
-                        Opened::Stream(Box::new(snapshots.open(meta, &mut self.medium.storage)?))
-                    }
-                    None => Opened::Whole(self.medium.storage.snapshot()?),
-                }),
-                Job::Snapshot(task) => {
-                    let snapshots = self.snapshots.as_ref().expect("only an attached engine has tasks");
-                    answers.extend(snapshots.run(task, &mut self.medium.storage)?);
+                Job::Restore(meta) => {
+                    self.opened.push_back(self.snapshots.open(meta, &mut self.medium.storage)?)
                 }
-                Job::LoadSnapshot { to, offset, max_bytes } => {
-                    if let Some(snapshot) = self.medium.storage.snapshot()? {
-                        let start = usize::try_from(offset).unwrap_or(usize::MAX).min(snapshot.data.len());
-                        let end = start.saturating_add(max_bytes).min(snapshot.data.len());
-                        answers.push(
-                            Input::SnapshotLoaded {
-                                to,
-                                total: snapshot.data.len() as u64,
-                                offset: start as u64,
-                                data: snapshot.data.slice(start..end),
-                                meta: snapshot.meta,
-                            }
-                            .into(),
-                        );
-                    }
-                }
+                Job::Snapshot(task) => answers.extend(self.snapshots.run(task, &mut self.medium.storage)?),
             }
         }
         Ok(self.newest.is_some())

@@ -21,8 +21,6 @@ pub struct Features {
     pub isolates_lease_holders: bool,
     /// Whether nodes differ in their settings, also from one start to the next.
     pub configs_differ: bool,
-    /// Whether hosts drive the engine as `Node` does. The features below, except sleep, need it.
-    pub attached: bool,
     /// Whether some clients use sessions.
     pub sessions: bool,
     /// Whether the leader stamps all commands.
@@ -45,23 +43,20 @@ impl Features {
         let mut features = Self {
             weak_reads: swarm.chance("weak_reads", 500_000),
             configs_differ: swarm.chance("configs_differ", 400_000),
-            attached: !swarm.chance("plain_driver", 150_000),
             ..Self::default()
         };
         if swarm.chance("leases", 500_000) {
             features.draw_leases(swarm, options);
         }
         let config = &mut options.config;
-        if features.attached {
-            features.stamps = swarm.chance("stamps", 400_000);
-            features.on_disk_every = swarm.pick("on_disk_every", &[0, 0, 1, 2]);
-            features.deploys_programs = swarm.chance("deploy_programs", 400_000);
-            config.divergence_check_interval =
-                Some(Duration::from_millis(swarm.pick("digest_ms", &[2_000, 200])));
-            features.sessions = swarm.chance("sessions", 600_000);
-            config.session_timeout = Duration::from_millis(swarm.pick("session_ms", &[60_000, 1_500, 300]));
-            config.sessions_max = swarm.pick("sessions_max", &[100, 100, 3]);
-        }
+        features.stamps = swarm.chance("stamps", 400_000);
+        features.on_disk_every = swarm.pick("on_disk_every", &[0, 0, 1, 2]);
+        features.deploys_programs = swarm.chance("deploy_programs", 400_000);
+        config.divergence_check_interval =
+            Some(Duration::from_millis(swarm.pick("digest_ms", &[2_000, 200])));
+        features.sessions = swarm.chance("sessions", 600_000);
+        config.session_timeout = Duration::from_millis(swarm.pick("session_ms", &[60_000, 1_500, 300]));
+        config.sessions_max = swarm.pick("sessions_max", &[100, 100, 3]);
         if swarm.chance("retention", 400_000) {
             config.snapshot_after_entries = Some(swarm.pick("after_entries", &[40, 5]));
             config.snapshot_keep_bytes = Some(swarm.pick("keep_bytes", &[3_000, 400, 0]));
@@ -71,7 +66,7 @@ impl Features {
             features.liveness_reports = swarm.chance("liveness_reports", 600_000);
         }
         config.piggyback_commits = swarm.chance("piggyback_commits", 300_000);
-        if features.attached && swarm.chance("streams", 400_000) {
+        if swarm.chance("streams", 400_000) {
             features.draw_streams(swarm, options);
         }
         features

@@ -10,9 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use quorate_core::{Core, NodeId, Outcome, Rng, StoreId, Time};
 use quorate_raft::ReadError;
-use quorate_raft::engine::{
-    AdminRequest, Engine, EngineInput, EngineOutput, Envelope, Input, Output, SnapshotView,
-};
+use quorate_raft::engine::{AdminRequest, Applier, Engine, Envelope, Input, Output, SnapshotView};
 use quorate_raft::error::Misconfiguration;
 use quorate_raft::members::Members;
 use quorate_raft::status::{RoleKind, Status};
@@ -25,12 +23,12 @@ use quorate_sim::world::Allowance;
 use quorate_sim::{Action, Event, Node, Violation};
 use quorate_wal::simulated::{Chances, CrashFates};
 
-use self::apply::{Application, Apply};
+use self::apply::Apply;
 use self::transfers::Transfers;
 use super::clients::{Level, OperationId, Request};
 use super::disk::{Disk, Job, Ledger};
 use super::lines;
-use super::machine::Machine;
+use super::machine::{Machine, Registers};
 use super::operator::Directory;
 use super::options::{Options, promise};
 use super::programs::Program;
@@ -50,10 +48,10 @@ pub struct Host {
     open_requests: usize,
     /// The latest request that succeeded.
     pub(super) succeeded: u64,
-    inbox: Vec<EngineInput>,
+    inbox: Vec<Input>,
     waking: bool,
     disk: Disk,
-    application: Application,
+    application: Box<Applier<Registers>>,
     /// What the application held after its last task.
     machine: Machine,
     transfers: Transfers,
@@ -184,7 +182,7 @@ impl Host {
         disk.set_chances(Chances::none());
         disk.crash(CrashFates::Random);
         let mut rng = Rng::from_seed(self.machine.state.history);
-        Directory { disk, database: self.application.registers().shared.crash(&mut rng) }
+        Directory { disk, database: self.application.machine().shared.crash(&mut rng) }
     }
 
     /// Whether nothing is queued in it.
@@ -192,8 +190,7 @@ impl Host {
         !self.disk.busy && !self.disk.has_work() && self.applier.is_empty() && self.inbox.is_empty()
     }
 
-    fn input(&mut self, now: Time, input: impl Into<EngineInput>) {
-        let input = input.into();
+    fn input(&mut self, now: Time, input: Input) {
         if self.options.wake_delay.is_zero() {
             self.raft.handle(now, input);
             return self.drain();
@@ -265,11 +262,11 @@ impl Host {
                     let delay = self.rng.duration(Duration::ZERO..Duration::from_secs(3));
                     self.later(delay, Task::Liveness(node, true));
                 }
-                self.input(now, EngineInput::Liveness { node, is_up });
+                self.input(now, Input::Liveness { node, is_up });
             }
             Task::Admin(id, request) => {
                 self.open_requests += 1;
-                self.input(now, EngineInput::Admin { id, request });
+                self.input(now, Input::Admin { id, request });
             }
             Task::Transmit(to, envelope) => self.actions.push_back(Action::Send { to, message: *envelope }),
             Task::Read(operation, level) => self.read(now, operation, level),
@@ -317,9 +314,8 @@ impl Host {
     fn drain(&mut self) {
         while let Some(output) = self.raft.poll() {
             match output {
-                EngineOutput::Raft(output) => self.output(output),
-                EngineOutput::Send { to, envelope } => self.send(to, envelope),
-                EngineOutput::AdminDone { id, result } => {
+                Output::Send { to, envelope } => self.send(to, envelope),
+                Output::AdminDone { id, result } => {
                     self.open_requests -= 1;
                     if result.is_ok() {
                         self.succeeded = id;
@@ -329,18 +325,19 @@ impl Host {
                         self.seen.push(Seen::RequestRefused(id));
                     }
                 }
-                EngineOutput::Stop(Misconfiguration::ApplicationTooOld { .. })
+                Output::Stop(Misconfiguration::ApplicationTooOld { .. })
                     if self.options.features.deploys_programs =>
                 {
                     self.count("older programs stopped");
                     self.options.deployment.borrow_mut().programs.insert(self.id, Program::LATEST);
                     self.stop();
                 }
-                EngineOutput::Digest => self.applier.push_back(Apply::Digest),
-                EngineOutput::Stop(problem) => self.false_alarm(&problem),
-                EngineOutput::Snapshot(task) => self.disk.push(Job::Snapshot(task)),
-                EngineOutput::SyncStateMachine => self.applier.push_back(Apply::Sync),
-                _ => {}
+                Output::Digest => self.applier.push_back(Apply::Digest),
+                Output::Stop(problem) => self.false_alarm(&problem),
+                Output::Snapshot(task) => self.disk.push(Job::Snapshot(task)),
+                Output::SyncStateMachine => self.applier.push_back(Apply::Sync),
+                Output::TryMigration => self.applier.push_back(Apply::TryMigration),
+                output => self.output(output),
             }
         }
         let is_asleep = self.raft.is_asleep();
@@ -377,9 +374,6 @@ impl Host {
                 self.disk.push(Job::Write(Box::new(write), written));
             }
             Output::Load(request) => self.disk.push(Job::Load(request)),
-            Output::LoadSnapshot { to, offset, max_bytes } => {
-                self.disk.push(Job::LoadSnapshot { to, offset, max_bytes });
-            }
             Output::Apply(batch) => self.applier.push_back(Apply::Batch(batch)),
             Output::Restore(meta) => self.queue_restore(meta),
             Output::TakeSnapshot { last } => self.applier.push_back(Apply::Snapshot(last)),
@@ -420,6 +414,7 @@ impl Host {
                 }
                 self.seen.push(Seen::Told(event));
             }
+            _ => {}
         }
     }
 
@@ -442,7 +437,7 @@ impl Host {
         match rate.map_or(Some(Duration::ZERO), |rate| self.uplink.delay(to, &message, rate, self.now)) {
             Some(Duration::ZERO) => self.actions.push_back(Action::Send { to, message }),
             Some(delay) => self.later(delay, Task::Transmit(to, Box::new(message))),
-            None => self.raft.handle(self.now, EngineInput::Unsent(message)),
+            None => self.raft.handle(self.now, Input::Unsent(message)),
         }
     }
 
@@ -483,14 +478,12 @@ impl Node for Host {
         if self.next_wall <= now {
             self.next_wall = now + Duration::from_secs(1);
             let wall = SystemTime::UNIX_EPOCH + self.wall.now().since(Time::ZERO);
-            self.raft.handle(now, EngineInput::WallClock(wall));
+            self.raft.handle(now, Input::WallClock(wall));
         }
         match event {
             Event::Message { message, .. }
                 if message.message().is_some_and(|message| self.crashes_in_transfer(&message.payload)) => {}
-            Event::Message { from, message } => {
-                self.input(now, EngineInput::Received { from, envelope: message })
-            }
+            Event::Message { from, message } => self.input(now, Input::Received { from, envelope: message }),
             Event::Deadline => self.input(now, Input::Deadline),
             Event::Task(task) => {
                 if let Err(violation) = self.task(now, task) {

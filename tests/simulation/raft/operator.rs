@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use quorate_core::{BootId, NodeId, Rng, Time};
 use quorate_raft::Config;
-use quorate_raft::engine::{AdminRequest, Engine};
+use quorate_raft::config::Draws;
+use quorate_raft::engine::{AdminRequest, Applier, Engine};
 use quorate_raft::error::{Misconfiguration, StartError};
 use quorate_raft::members::Change;
 use quorate_raft::status::RoleKind;
@@ -14,7 +15,7 @@ use quorate_sim::{Run, Violation, World};
 use quorate_wal::SimulatedDisk;
 
 use super::host::{Host, Task};
-use super::machine::Database;
+use super::machine::{Database, Registers};
 use super::medium::Medium;
 use super::options::Options;
 use super::programs::Program;
@@ -209,8 +210,11 @@ impl Operator {
         }
         let violation = |detail: String| Violation::new("a swapped directory is refused", detail);
         let opened = Medium::open(host(cluster, owner).copy_directory().disk, &cluster.options);
-        let (_, recovered) = opened.map_err(|error| violation(error.to_string()))?;
-        match Engine::new(Config::new(other), recovered, BootId::new(0), 0, Time::ZERO) {
+        let (medium, recovered) = opened.map_err(|error| violation(error.to_string()))?;
+        let registers = Registers::new(cluster.options.padding(), false, Program::LATEST.version(), None);
+        let mut applier = Applier::new(registers).map_err(|error| violation(error.to_string()))?;
+        let draws = Draws { boot: BootId::new(0), seed: 0 };
+        match Engine::new(Config::new(other), recovered, &medium.storage, &mut applier, draws, Time::ZERO) {
             Err(StartError::Misconfigured(Misconfiguration::WrongNode { .. })) => Ok(()),
             _ => Err(violation(format!("n{other} started on the directory of n{owner}"))),
         }

@@ -14,7 +14,7 @@ use super::member_list::{self, MemberList};
 use super::readiness::Readiness;
 use super::stop_checks::StopChecks;
 use super::versions::{self, Versions};
-use super::{AdminRequest, EngineOutput, handshake};
+use super::{AdminRequest, Output, handshake};
 use crate::types::envelope::Control;
 use crate::types::error::{AdminError, Misconfiguration};
 use crate::types::membership::{Change, Configuration, Members, Report};
@@ -397,5 +397,5 @@ pub(super) fn can_report(state: &State) -> bool {
 }
 
 pub(super) fn answer(state: &mut State, id: u64, result: Result<Members, AdminError>) {
-    state.outbox.push(EngineOutput::AdminDone { id, result });
+    state.outbox.push(Output::AdminDone { id, result });
 }

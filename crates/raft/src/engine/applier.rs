@@ -28,8 +28,9 @@ pub(crate) use self::poison::{panic_text, recorded_poison};
 use self::replicated::ApplyState;
 #[cfg(feature = "driver")]
 pub(crate) use self::slot::{Answers, Slot};
-use super::io::Committed;
-use super::{EngineInput, SnapshotReader};
+use super::interface::Committed;
+use super::tasks::Completion;
+use super::{Input, SnapshotReader};
 use crate::storage::StorageError;
 use crate::types::entry::EntryId;
 use crate::types::error::{Misconfiguration, ProposeError};
@@ -94,7 +95,7 @@ impl<S: StateMachine> Applier<S> {
     /// # Errors
     ///
     /// [`ApplyError::StateMachine`] if the checkpoint cannot be read. Corruption is left to
-    /// [`Engine::attach`](super::Engine::attach).
+    /// [`Engine::new`](super::Engine::new).
     pub fn new(machine: S) -> Result<Self, ApplyError> {
         let mut machine = Machine::new(machine);
         let state = ApplyState::load(&mut machine)?;
@@ -134,24 +135,34 @@ impl<S: StateMachine> Applier<S> {
         self.0.machine.apply_batch(&mut self.0.state, batch, Vec::new())
     }
 
-    /// Carries out [`EngineOutput::SyncStateMachine`](super::EngineOutput::SyncStateMachine), and returns the
+    /// Carries out [`Output::SyncStateMachine`](super::Output::SyncStateMachine), and returns the
     /// input that reports it.
     ///
     /// # Errors
     ///
     /// [`ApplyError::StateMachine`] if the state machine fails.
-    pub fn sync(&mut self) -> Result<EngineInput, ApplyError> {
+    pub fn sync(&mut self) -> Result<Input, ApplyError> {
         self.as_any().start_flush()?.wait()
     }
 
-    /// Carries out [`EngineOutput::Digest`](super::EngineOutput::Digest), and returns the input that reports
+    /// Carries out [`Output::Digest`](super::Output::Digest), and returns the input that reports
     /// it.
     ///
     /// # Errors
     ///
     /// [`ApplyError::StateMachine`] if the state machine fails.
-    pub fn digest(&mut self) -> Result<EngineInput, ApplyError> {
+    pub fn digest(&mut self) -> Result<Input, ApplyError> {
         self.as_any().digest()
+    }
+
+    /// Carries out [`Output::TryMigration`](super::Output::TryMigration), and returns the input that reports
+    /// it. The state stays as it is.
+    ///
+    /// # Errors
+    ///
+    /// [`ApplyError::StateMachine`] if the state cannot be saved or restored. A failed migration is no error.
+    pub fn try_migration(&mut self) -> Result<Input, ApplyError> {
+        Ok(Completion::Tried(self.as_any().try_migration()?).into())
     }
 
     /// Starts [`Output::TakeSnapshot`](crate::engine::Output::TakeSnapshot). Pass the view to

@@ -32,6 +32,10 @@ pub(super) struct Clocks {
 }
 
 impl Clocks {
+    pub(super) fn new(uses_time: bool) -> Self {
+        Self { are_used: uses_time, ..Self::default() }
+    }
+
     pub(super) fn leader_changed(&mut self, previous: Option<NodeId>, now: Time) {
         if previous.is_some() {
             self.unstamped += now.since(self.counted_to);
@@ -52,11 +56,6 @@ impl Clocks {
     pub(super) fn command_appended(&mut self, now: Time) {
         self.unstamped = Duration::ZERO;
         self.counted_to = now;
-    }
-
-    /// The state machine uses time.
-    pub(super) fn enable(&mut self) {
-        self.are_used = true;
     }
 
     /// The clock for a hello. A cluster without stamps sends none, so its messages are the same in each run.

@@ -4,11 +4,12 @@ use bytes::Bytes;
 use quorate_core::Schema;
 use quorate_core::schema::Dropped;
 
-use super::{Proposal, Status};
+use super::stamped::Proposal;
+use super::status::Status;
 use crate::types::error::ProposeError;
 use crate::types::state_machine::{Command, CommandError, StateMachine};
 
-/// A command for [`EngineInput::Propose`](super::EngineInput::Propose). The engine appends it only if the
+/// A command for [`Input::Propose`](super::Input::Propose). The engine appends it only if the
 /// cluster has the application version that it needs.
 #[derive(Clone, Debug)]
 pub struct EncodedCommand {
@@ -90,6 +91,13 @@ impl EncodedCommand {
     /// The size that counts against `command_bytes_max`.
     pub(crate) fn len(&self) -> usize {
         self.bytes.len() - self.growth
+    }
+}
+
+/// Takes an encoded command that needs no application version, no stamp and no session.
+impl From<Bytes> for EncodedCommand {
+    fn from(command: Bytes) -> Self {
+        Proposal::Command(command).into()
     }
 }
 

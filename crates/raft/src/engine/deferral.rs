@@ -3,7 +3,7 @@
 
 use quorate_core::NodeId;
 
-use super::{Engine, EngineInput, Input, RoleKind};
+use super::{Engine, Input, RoleKind};
 use crate::storage::WriteId;
 use crate::types::envelope::Envelope;
 use crate::types::message::Payload;
@@ -46,11 +46,11 @@ impl Engine {
 }
 
 /// Whether the input would cause no output in the state that gave `key`.
-pub(crate) fn is_deferred(input: &EngineInput, key: u64) -> bool {
+pub(crate) fn is_deferred(input: &Input, key: u64) -> bool {
     match input {
-        EngineInput::Raft(Input::Applied(_)) => key & APPLIED != 0,
-        EngineInput::Raft(Input::Persisted(_)) => key & PERSISTED != 0,
-        EngineInput::Received { envelope, .. } if key & ACCEPTED != 0 => matches!(
+        Input::Applied(_) => key & APPLIED != 0,
+        Input::Persisted(_) => key & PERSISTED != 0,
+        Input::Received { envelope, .. } if key & ACCEPTED != 0 => matches!(
             envelope.message().map(|message| &message.payload),
             Some(Payload::AppendAccepted { matched }) if *matched <= key >> FLAG_BITS
         ),

@@ -1,7 +1,4 @@
 //! What the driver of a `Node` may read and change, beyond the public interface.
-//!
-//! The driver does not repeat a setting when a corrupt log is replaced, so `Parts::inherit` must keep each
-//! one.
 
 use quorate_transport::Transport;
 
@@ -10,20 +7,6 @@ use crate::types::config::Config;
 use crate::types::error::Misconfiguration;
 
 impl Engine {
-    /// Turns on the features that `Node`'s driver supports. They are off by default, because they produce
-    /// outputs that a user's own driver does not expect.
-    pub(crate) fn run_in_node(&mut self, can_replace_log: bool) {
-        let state = &mut self.state;
-        // An entry leaves the cache once it is applied and replicated.
-        state.driver.releases_entries = true;
-        self.parts.repairs.can_replace_log = can_replace_log;
-        // An idle follower asks a new leader how far behind it is, for `Status::availability`.
-        self.parts.readiness.is_monitored = true;
-        // The node tries its migration before it declares a newer application version, whose commit cannot be
-        // undone.
-        self.parts.versions.try_migrations(state);
-    }
-
     /// Fails if the storage belongs to a cluster of another name than the transport's.
     ///
     /// The handshake stores the transport's name once a leader is known.

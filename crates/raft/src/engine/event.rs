@@ -7,7 +7,7 @@ use quorate_core::{NodeId, StoreId};
 use crate::types::entry::{EntryId, Index, Term};
 use crate::types::error::Misconfiguration;
 use crate::types::membership::Members;
-use crate::types::seed::{Decision, Doubt};
+use crate::types::seed::{Decision, WaitReason};
 
 /// A change on a node, for logs, metrics and tests. Ignoring events is safe.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -150,7 +150,7 @@ pub enum Event {
     },
     /// A node with a [`Seed`](crate::Seed) has not formed or joined a cluster yet. Emitted each time the
     /// reason changes.
-    Waiting(Doubt),
+    Waiting(WaitReason),
     /// On a leader with a [`Seed`](crate::Seed): the leader has changed the members, or has tried to. The
     /// [`Decision`] says what it did and why.
     #[doc(alias = "autopilot")]

@@ -235,14 +235,13 @@ impl Engine {
     fn trim_cache(&mut self) {
         let state = &mut self.state;
         state.log.evict();
-        if state.driver.releases_entries {
-            let mut unneeded = self.consensus.applying.dispatched();
-            if let Some(leadership) = state.leadership() {
-                for peer in leadership.peers().values() {
-                    unneeded = unneeded.min(peer.matched);
-                }
+        // An entry leaves the cache once it is applied and, on a leader, replicated to all peers.
+        let mut unneeded = self.consensus.applying.dispatched();
+        if let Some(leadership) = state.leadership() {
+            for peer in leadership.peers().values() {
+                unneeded = unneeded.min(peer.matched);
             }
-            state.log.release(unneeded);
         }
+        state.log.release(unneeded);
     }
 }

@@ -10,7 +10,7 @@ use super::clocks::Clocks;
 use super::consensus::State;
 use super::consensus::bootstrap;
 use super::versions::Versions;
-use super::{EngineOutput, admission};
+use super::{Output, admission};
 use crate::types::entry::{Index, Term};
 use crate::types::envelope::{Control, Header, Hello, LogState, Profile};
 use crate::types::error::Misconfiguration;
@@ -294,7 +294,7 @@ fn greet(state: &mut State, versions: &Versions, clocks: &Clocks, to: NodeId, is
 
 fn send(state: &mut State, to: NodeId, hello: Hello) {
     if let Some(address) = state.contacts.alternate_address(to, state.config.addresses.get(&to)) {
-        state.outbox.push(EngineOutput::SetAddress { node: to, address });
+        state.outbox.push(Output::SetAddress { node: to, address });
     }
     state.send_control(to, Control::Hello(hello));
 }

@@ -15,6 +15,7 @@ use super::member_list::MemberList;
 use super::proposals::{Forward, Proposals};
 use super::readiness::Readiness;
 use super::repair::Repairs;
+use super::setup::Setup;
 use super::sleep::Sleep;
 use super::stop_checks::StopChecks;
 use super::transcoder::Transcoder;
@@ -63,62 +64,35 @@ pub(super) struct Parts {
 }
 
 impl Parts {
-    pub(super) fn new(state: &State, has_log: bool) -> Self {
+    pub(super) fn new(state: &State, setup: &Setup, has_log: bool) -> Self {
         Self {
-            proposals: Proposals::default(),
+            proposals: Proposals::new(setup.is_bincode.is_some()),
             admin: Admin::default(),
             member_list: MemberList::default(),
             readiness: Readiness::default(),
             stop_checks: StopChecks::default(),
             handshake: Handshake::new(state, has_log),
-            versions: Versions::default(),
-            vocabularies: Vocabularies::default(),
-            transcoder: None,
-            clocks: Clocks::default(),
-            verification: Verification::default(),
-            repairs: Repairs::default(),
+            versions: Versions::new(state, setup.application_version, setup.vocabulary.is_some()),
+            vocabularies: Vocabularies::new(setup.vocabulary.clone()),
+            transcoder: setup.transcoder,
+            clocks: Clocks::new(setup.uses_time),
+            verification: Verification::new(setup.has_digest, setup.has_type_layout),
+            repairs: Repairs::new(setup.can_replace_log),
             sleep: Sleep::default(),
-            conversion: Conversion::default(),
+            conversion: Conversion::new(setup.is_bincode),
         }
     }
 
-    /// For an engine that has started again without its log: takes over what describes the process, and not
-    /// the log.
-    ///
-    /// That includes all that [`Engine::attach`](super::Engine::attach) and the driver have set, because
-    /// neither sets it again.
+    /// For an engine that has started again without its log: takes over what the process has learned, and
+    /// not what describes the log. The driver fails the pending calls.
     pub(super) fn inherit(&mut self, old: Self) {
-        // The pattern has no `..`, so that a new part does not compile until it is listed here.
-        let Self {
-            proposals,
-            // The driver fails the pending calls.
-            admin: _,
-            // The members come from the new log, and the transport repeats its reports of duplicates.
-            member_list: _,
-            readiness,
-            stop_checks,
-            handshake,
-            versions,
-            vocabularies,
-            transcoder,
-            clocks,
-            verification,
-            repairs,
-            sleep,
-            conversion,
-        } = old;
-        self.proposals.has_typed_commands = proposals.has_typed_commands;
-        self.readiness.is_monitored = readiness.is_monitored;
-        self.stop_checks.inherit(&stop_checks);
-        self.handshake.cluster_name = handshake.cluster_name;
-        self.versions = versions.without_log();
-        self.vocabularies = vocabularies.without_peers();
-        self.transcoder = transcoder;
-        self.clocks = clocks;
-        self.verification.inherit(&verification);
-        self.repairs = repairs;
-        self.sleep = sleep;
-        self.conversion.is_bincode = conversion.is_bincode;
+        self.stop_checks.inherit(&old.stop_checks);
+        self.handshake.cluster_name = old.handshake.cluster_name;
+        self.versions = old.versions.without_log();
+        self.clocks = old.clocks;
+        self.verification.start_in_quarantine();
+        self.repairs = old.repairs;
+        self.sleep = old.sleep;
     }
 
     /// Borrows the administrative calls together with the parts that they need.

@@ -35,7 +35,7 @@ use crate::types::message::Payload;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Proposals {
     /// Whether the commands are `Typed`, whose size limit applies without their names.
-    pub(super) has_typed_commands: bool,
+    has_typed_commands: bool,
     /// Not yet in the window, oldest first.
     held: VecDeque<Held>,
     held_bytes: usize,
@@ -127,6 +127,10 @@ pub(super) struct Forward {
 }
 
 impl Proposals {
+    pub(super) fn new(has_typed_commands: bool) -> Self {
+        Self { has_typed_commands, ..Self::default() }
+    }
+
     pub(super) fn deadline(&self) -> Option<Time> {
         super::earliest([self.next_timeout_check, self.paused])
     }

@@ -31,8 +31,6 @@ pub(super) struct Readiness {
     gap: Option<Gap>,
     /// Whether the node has recently kept up with this leader, so that a new gap is likely to be brief.
     keeps_up: bool,
-    /// Whether to ask for `leader_commit` even if no call waits. Heartbeats do not carry it.
-    pub(super) is_monitored: bool,
     /// A commit index that the state machine has not reached, and when that was first seen.
     unapplied: Option<(Index, Time)>,
     load: Load,
@@ -83,9 +81,9 @@ impl Readiness {
     /// were.
     pub(super) fn leader_changed(&mut self, leader: Option<NodeId>) {
         if leader.is_some() {
-            let Self { is_monitored, unapplied, load, disk, .. } = *self;
+            let Self { unapplied, load, disk, .. } = *self;
             let unheard = self.unheard.filter(|(node, _)| leader == Some(*node));
-            *self = Self { is_monitored, unapplied, load, disk, unheard, ..Self::default() };
+            *self = Self { unapplied, load, disk, unheard, ..Self::default() };
         }
     }
 
@@ -103,7 +101,7 @@ impl Readiness {
 
     /// Asks the leader for reports until one arrives.
     pub(super) fn doubt_link(&mut self, state: &State) {
-        if self.is_monitored && state.identity().instance.is_some() && !state.is_leader() {
+        if state.identity().instance.is_some() && !state.is_leader() {
             self.unheard = self.unheard.or(state.leader().map(|leader| (leader, state.now)));
         }
     }
@@ -134,8 +132,8 @@ impl Readiness {
     /// The index up to which a loading node must apply the log, once that is known.
     fn load_target(&self, state: &State) -> Option<Index> {
         state.leader()?;
-        // Only such a follower asks for the leader's commit index, in `update`.
-        let is_asking = self.is_monitored && state.identity().instance.is_some() && !state.is_leader();
+        // Only a follower asks for the leader's commit index, in `update`.
+        let is_asking = state.identity().instance.is_some() && !state.is_leader();
         let reported = if is_asking { self.leader_commit? } else { 0 };
         Some(reported.max(state.log.commit()))
     }
@@ -156,8 +154,7 @@ impl Readiness {
             self.gap = (to > commit).then_some(Gap { from: commit, to, since: now });
             self.keeps_up |= to <= commit;
         }
-        let is_wanted =
-            has_calls || self.unheard.is_some() || (self.is_monitored && self.leader_commit.is_none());
+        let is_wanted = has_calls || self.unheard.is_some() || self.leader_commit.is_none();
         if !is_wanted || state.identity().instance.is_none() || now < self.next_query {
             return;
         }

@@ -35,7 +35,7 @@ use crate::types::membership::VoterAddresses;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Repairs {
     /// Whether the driver can replace a corrupt log.
-    pub(super) can_replace_log: bool,
+    can_replace_log: bool,
     /// Allocated at the first sign of damage, here or on a peer.
     work: Option<Box<Work>>,
 }
@@ -60,6 +60,10 @@ struct Work {
 }
 
 impl Repairs {
+    pub(super) fn new(can_replace_log: bool) -> Self {
+        Self { can_replace_log, work: None }
+    }
+
     fn work(&mut self) -> &mut Work {
         self.work.get_or_insert_default()
     }
@@ -276,7 +280,14 @@ impl Engine {
         }
         let boot = BootId::new(state.unique());
         let seed = state.unique();
-        let old = match Self::new(state.config.clone(), recovered, boot, seed, state.now) {
+        let old = match Self::from_log(
+            state.config.clone(),
+            recovered,
+            self.setup.clone(),
+            boot,
+            seed,
+            state.now,
+        ) {
             Ok(new) => std::mem::replace(self, new),
             Err(error) => return state.stop(Misconfiguration::Unrepairable { damage: error.to_string() }),
         };

@@ -16,7 +16,7 @@ use crate::types::state_machine::nanos;
 use crate::types::wire::WireError;
 use crate::types::wire::reader::Reader;
 
-/// What a driver proposes to an engine whose entries go to an [`Applier`](super::Applier).
+/// What a driver proposes, as an [`EncodedCommand`](super::EncodedCommand).
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Proposal {
@@ -49,7 +49,7 @@ pub enum Proposal {
 }
 
 impl Proposal {
-    /// The bytes for [`Input::Propose`](crate::engine::Input::Propose). A plain command is unchanged; the others grow
+    /// The bytes of its log entry. A plain command is unchanged; the others grow
     /// by up to 57 bytes.
     pub fn encode(self) -> Bytes {
         let (kind, session, numbers, command): (u8, _, &[u64], _) = match self {

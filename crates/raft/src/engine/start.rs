@@ -1,47 +1,86 @@
-//! Creates an engine from recovered state, and attaches its state machine.
+//! Creates an engine from recovered state and a state machine.
+
+use std::sync::Arc;
 
 use super::compat::format_1;
-use super::consensus::state::Driver;
 use super::consensus::{Consensus, State};
 use super::parts::Parts;
 use super::repair::record_quarantine;
+use super::setup::Setup;
 use super::tasks::Task;
-use super::verification::Verification;
-use super::versions::Versions;
-use super::vocabularies::Vocabularies;
 use super::{AnyApplier, Applier, BootId, Engine, Event, Snapshots, Time};
 use crate::storage::{Recovered, Storage};
-use crate::types::config::Config;
-use crate::types::error::{ConfigError, Misconfiguration, StartError};
+use crate::types::config::{Config, Draws};
+use crate::types::error::{Misconfiguration, StartError};
 use crate::types::identity::Identity;
 use crate::types::state_machine::StateMachine;
 
 impl Engine {
-    /// Creates a node from its recovered state.
-    ///
-    /// `boot` must be new at each start. `seed` randomizes the timeouts and must differ between nodes.
+    /// Creates a node from what [`Storage::recover`] has returned, and resumes after the state machine's
+    /// checkpoint. Also returns the [`Snapshots`] of `storage`.
     ///
     /// # Errors
     ///
-    /// [`StartError::Config`] for an invalid config or inconsistent state, and [`StartError::Misconfigured`]
-    /// for state that belongs to another node or to a fenced cluster, or that is in format 1.
-    pub fn new(
+    /// * [`StartError::Config`] for an invalid config.
+    /// * [`StartError::Storage`] for inconsistent state.
+    /// * [`StartError::Misconfigured`] if the storage belongs to another node or to a fenced cluster, or is in
+    ///   format 1. Also if the state machine's checkpoint does not fit the log, or if its application version
+    ///   is older than the log's.
+    pub fn new<S: StateMachine>(
         config: Config,
         recovered: Recovered,
+        storage: &dyn Storage,
+        applier: &mut Applier<S>,
+        draws: Draws,
+        now: Time,
+    ) -> Result<(Self, Snapshots), StartError> {
+        let applier = applier.as_any();
+        let setup = Setup::new(applier, storage);
+        Self::with_setup(config, recovered, storage, applier, setup, draws, now)
+    }
+
+    /// [`new`](Self::new) without the state machine's type.
+    pub(crate) fn with_setup(
+        config: Config,
+        recovered: Recovered,
+        storage: &dyn Storage,
+        applier: &mut AnyApplier,
+        setup: Setup,
+        Draws { boot, seed }: Draws,
+        now: Time,
+    ) -> Result<(Self, Snapshots), StartError> {
+        Self::check_storage(&config, &recovered)?;
+        config.check()?;
+        applier.state.session_bytes_max = config.session_bytes_max;
+        let snapshots = Snapshots::new(storage.snapshot_files(), boot, config.snapshot_part_bytes);
+        let mut engine = Self::from_log(config, recovered, Arc::new(setup), boot, seed, now)?;
+        engine.parts.versions.check_own(&engine.state)?;
+        engine.parts.verification.start(&engine.state);
+        engine.resume(applier)?;
+        applier.keep_files_in(storage.snapshot_files());
+        Ok((engine, snapshots))
+    }
+
+    /// Refuses a storage that this node must not touch.
+    pub(crate) fn check_storage(config: &Config, recovered: &Recovered) -> Result<(), Misconfiguration> {
+        Identity::check_owner(recovered, config.node)?;
+        if format_1::is_format_1(recovered) { Err(Misconfiguration::Format1) } else { Ok(()) }
+    }
+
+    /// The part of a start that needs no state machine. It runs again when a corrupt log is replaced.
+    pub(super) fn from_log(
+        config: Config,
+        recovered: Recovered,
+        setup: Arc<Setup>,
         boot: BootId,
         seed: u64,
         now: Time,
     ) -> Result<Self, StartError> {
-        Identity::check_owner(&recovered, config.node)?;
-        if format_1::is_format_1(&recovered) {
-            return Err(Misconfiguration::Format1.into());
-        }
         let is_empty = recovered.latest_membership().is_none();
-        config.check().map_err(ConfigError::from)?;
         let has_log = recovered.last > 0;
-        let mut state = State::new(config, recovered, boot, seed, now)?;
+        let mut state = State::new(config, recovered, setup.driver, boot, seed, now)?;
         let consensus = Consensus::new(&mut state);
-        let mut parts = Parts::new(&state, has_log);
+        let mut parts = Parts::new(&state, &setup, has_log);
         if state.identity().disputed {
             parts.repairs.activate();
         }
@@ -66,58 +105,7 @@ impl Engine {
         for (node, address) in state.config.addresses.clone() {
             state.set_address(node, 0, &address);
         }
-        Ok(Self { state, consensus, parts })
-    }
-
-    /// Turns on streamed snapshots and on-disk state machines. Call it before any other method.
-    ///
-    /// The engine resumes after the state machine's checkpoint. The driver must then carry out the state
-    /// machine's outputs with `applier`, and [`EngineOutput::Snapshot`](super::EngineOutput::Snapshot) with
-    /// the returned value.
-    ///
-    /// # Errors
-    ///
-    /// [`Misconfiguration`] if the checkpoint is ahead of the log or from another cluster, or if the state
-    /// machine's application version is older than the log's.
-    pub fn attach<S: StateMachine>(
-        &mut self,
-        applier: &mut Applier<S>,
-        storage: &dyn Storage,
-    ) -> Result<Snapshots, Misconfiguration> {
-        self.attach_any(applier.as_any(), storage)
-    }
-
-    pub(crate) fn attach_any(
-        &mut self,
-        applier: &mut AnyApplier,
-        storage: &dyn Storage,
-    ) -> Result<Snapshots, Misconfiguration> {
-        let database_bytes = applier.size_bytes();
-        let facts = &applier.state.facts;
-        let Self { state, parts, .. } = self;
-        let files = storage.snapshot_files();
-        state.driver = Driver {
-            runs_snapshot_tasks: true,
-            has_snapshot_files: files.is_some(),
-            is_on_disk: facts.is_on_disk,
-            database_bytes,
-            releases_entries: false,
-        };
-        // `Parts::inherit` must keep each of these settings when a corrupt log is replaced.
-        parts.versions = Versions::new(state, facts.application_version, facts.vocabulary.is_some());
-        parts.transcoder = facts.transcoder;
-        parts.vocabularies = Vocabularies::new(facts.vocabulary.clone());
-        parts.verification = Verification::new(applier.state.has_digest, facts.type_layout.is_some());
-        parts.conversion.is_bincode = facts.is_bincode;
-        parts.proposals.has_typed_commands = facts.is_bincode.is_some();
-        if applier.uses_time() {
-            parts.clocks.enable();
-        }
-        parts.versions.check_own(state)?;
-        parts.verification.start(state);
-        self.resume(applier)?;
-        applier.keep_files_in(files.clone());
-        Ok(Snapshots::new(files, self.state.boot, self.state.config.snapshot_part_bytes))
+        Ok(Self { state, consensus, parts, setup })
     }
 
     /// Checks that the state machine belongs to the log, and continues after its checkpoint or in quarantine.

@@ -94,8 +94,7 @@ pub enum Availability {
     NoLeader,
     /// The node is loading its data after a start or from a snapshot, tries its migration or waits for its
     /// state to be compared, is far behind the leader, has not applied a committed entry within
-    /// `proposal_timeout`, or is a voter on a new disk that has yet to get its vote back. Under a custom
-    /// driver, a restarted follower learns its lag only from its first append or call.
+    /// `proposal_timeout`, or is a voter on a new disk that has yet to get its vote back.
     CatchingUp,
     /// The node was removed, or has not been added yet.
     NotMember,

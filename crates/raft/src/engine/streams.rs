@@ -15,7 +15,7 @@ pub(crate) use self::io::Pace;
 pub use self::io::SnapshotReader;
 use self::io::{PartWriter, Parts};
 use crate::engine::tasks::{Completion, Download, Task};
-use crate::engine::{ApplyError, EngineInput, Input, SnapshotDone, SnapshotTask, SnapshotView};
+use crate::engine::{ApplyError, Input, SnapshotDone, SnapshotTask, SnapshotView};
 use crate::storage::streams::{self, IN_DATABASE, IN_FILES, Manifest, SnapshotFiles, is_marker};
 use crate::storage::{Damage, Snapshot, SnapshotMeta, Storage, StorageError};
 use crate::types::entry::{EntryId, Index};
@@ -23,7 +23,7 @@ use crate::types::error::Misconfiguration;
 use crate::types::state_machine::Unencodable;
 
 /// Writes, sends, receives and removes a node's snapshots, for a driver. Get it from
-/// [`Engine::attach`](crate::engine::Engine::attach). Clones share their state.
+/// [`Engine::new`](crate::engine::Engine::new). Clones share their state.
 ///
 /// Without [`Storage::snapshot_files`], a snapshot is one value in memory. The methods
 /// block.
@@ -83,12 +83,12 @@ impl Snapshots {
     /// # Errors
     ///
     /// [`ApplyError`] if the storage or the state machine fails.
-    pub fn write(&self, view: SnapshotView) -> Result<EngineInput, ApplyError> {
+    pub fn write(&self, view: SnapshotView) -> Result<Input, ApplyError> {
         self.write_paced(view, |store_part| store_part())
     }
 
     /// Like [`write`](Self::write), but stores each part other than the last through `pace`.
-    pub(crate) fn write_paced(&self, view: SnapshotView, pace: Pace) -> Result<EngineInput, ApplyError> {
+    pub(crate) fn write_paced(&self, view: SnapshotView, pace: Pace) -> Result<Input, ApplyError> {
         let files = self.files_for(&view);
         let SnapshotView { last, writer, .. } = view;
         let inline = |data: Bytes| done(Completion::Taken { last, bytes: data.len() as u64, data });
@@ -156,11 +156,7 @@ impl Snapshots {
     /// # Errors
     ///
     /// The storage's error.
-    pub fn run(
-        &self,
-        task: SnapshotTask,
-        storage: &mut dyn Storage,
-    ) -> Result<Option<EngineInput>, StorageError> {
+    pub fn run(&self, task: SnapshotTask, storage: &mut dyn Storage) -> Result<Option<Input>, StorageError> {
         match (task.0, &self.files) {
             (Task::Load { to, meta, offset, max_bytes }, _) => {
                 let index = meta.last.index;
@@ -174,7 +170,7 @@ impl Snapshots {
             (Task::Sweep(floor), Some(files)) => sweep(files, floor).or_else(|error| rewrite(floor, error)),
             (Task::Remove, Some(files)) => remove(files),
             (Task::BackUpState, _) => Ok(Some(done(Completion::BackedUp(true)))),
-            (Task::Heal(_) | Task::KeepState | Task::TryMigration, _) | (_, None) => Ok(None),
+            (Task::Heal(_) | Task::KeepState, _) | (_, None) => Ok(None),
         }
     }
 
@@ -207,7 +203,7 @@ impl Snapshots {
         meta: SnapshotMeta,
         offset: u64,
         max_bytes: usize,
-    ) -> Result<EngineInput, StorageError> {
+    ) -> Result<Input, StorageError> {
         let Some((files, manifest)) = self.manifest(meta.last)? else {
             let Some(Snapshot { meta, data }) = whole(storage, meta.last)? else {
                 return Ok(done(Completion::NoData));
@@ -216,7 +212,7 @@ impl Snapshots {
             let offset = offset.min(data.len() as u64);
             let mut data = data.slice(offset as usize..);
             data.truncate(max_bytes);
-            return Ok(Input::SnapshotLoaded { to, meta, total, offset, data }.into());
+            return Ok(Completion::Loaded { to, meta, total, offset, data }.into());
         };
         let cached = files.lock().sending.remove(&to);
         let mut rest = match cached {
@@ -228,7 +224,7 @@ impl Snapshots {
             let part = UnsentPart { last: meta.last, offset: offset + data.len() as u64, rest };
             files.lock().sending.insert(to, part);
         }
-        Ok(Input::SnapshotLoaded { to, meta, total: manifest.len(), offset, data }.into())
+        Ok(Completion::Loaded { to, meta, total: manifest.len(), offset, data }.into())
     }
 }
 
@@ -245,7 +241,7 @@ fn whole(storage: &mut dyn Storage, last: EntryId) -> Result<Option<Snapshot>, S
 
 /// Stores a part of a leader's snapshot. The stream is named after the download, so a restart finds the
 /// earlier parts.
-fn store(files: &Files, download: Download, offset: u64, data: &[u8]) -> Result<EngineInput, StorageError> {
+fn store(files: &Files, download: Download, offset: u64, data: &[u8]) -> Result<Input, StorageError> {
     let mut hash = Fingerprint::default();
     (download.term, download.last, download.total).hash(&mut hash);
     let store = files.store.as_ref();
@@ -273,7 +269,7 @@ fn store(files: &Files, download: Download, offset: u64, data: &[u8]) -> Result<
 }
 
 /// Finds the files that no snapshot from index `floor` on needs.
-fn sweep(files: &Files, floor: Index) -> Result<Option<EngineInput>, StorageError> {
+fn sweep(files: &Files, floor: Index) -> Result<Option<Input>, StorageError> {
     // The lock keeps a writer from finishing between the listing and the look at the streams in use.
     let mut state = files.lock();
     if state.is_empty {
@@ -296,7 +292,7 @@ fn sweep(files: &Files, floor: Index) -> Result<Option<EngineInput>, StorageErro
 
 /// Each removal costs a sync, so the log's writes get a turn between them. If snapshots are written faster
 /// than that, each turn removes more.
-fn remove(files: &Files) -> Result<Option<EngineInput>, StorageError> {
+fn remove(files: &Files) -> Result<Option<Input>, StorageError> {
     let count = 2usize.saturating_pow(files.lock().sweeps_behind);
     for _ in 0..count {
         let Some(name) = files.lock().garbage.pop() else { return Ok(None) };
@@ -306,22 +302,22 @@ fn remove(files: &Files) -> Result<Option<EngineInput>, StorageError> {
 }
 
 /// The state machine still has what a corrupt snapshot held, so the node writes another.
-fn rewrite(index: Index, error: StorageError) -> Result<Option<EngineInput>, StorageError> {
+fn rewrite(index: Index, error: StorageError) -> Result<Option<Input>, StorageError> {
     match error.corrupt_data() {
         Some(cause) => Ok(Some(Damage::Snapshot(index, cause.to_owned()).into())),
         None => Err(error),
     }
 }
 
-fn writer_failed(error: std::io::Error) -> Result<EngineInput, ApplyError> {
+fn writer_failed(error: std::io::Error) -> Result<Input, ApplyError> {
     match error.downcast::<Unencodable>() {
         Ok(Unencodable(reason)) => Ok(done(Completion::Failed(reason))),
         Err(error) => Err(ApplyError::database(error)),
     }
 }
 
-fn done(completion: Completion) -> EngineInput {
-    EngineInput::Snapshot(SnapshotDone(completion))
+fn done(completion: Completion) -> Input {
+    Input::Snapshot(SnapshotDone(completion))
 }
 
 impl fmt::Debug for Snapshots {

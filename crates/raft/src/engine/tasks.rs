@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::NodeId;
 
+use super::event::Event;
 use crate::storage::{Damage, SnapshotMeta};
 use crate::types::entry::{EntryId, Index, Term};
 
@@ -33,8 +34,6 @@ pub(crate) enum Task {
     KeepState,
     /// Backs up a state that an operator has decided against. Only `Node` writes the backup.
     BackUpState,
-    /// Only `Node` gets it.
-    TryMigration,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -46,12 +45,6 @@ pub(crate) enum HealStep {
     Confirmed { is_suspended: bool, valid_for: Duration },
 }
 
-impl From<Damage> for super::EngineInput {
-    fn from(damage: Damage) -> Self {
-        Self::Snapshot(SnapshotDone(Completion::Damage(damage)))
-    }
-}
-
 #[derive(Clone, Debug)]
 pub(crate) enum Completion {
     /// A local snapshot of `bytes` is written. `data` is what the log's storage must hold.
@@ -59,6 +52,14 @@ pub(crate) enum Completion {
         last: EntryId,
         data: Bytes,
         bytes: u64,
+    },
+    /// The result of [`Task::Load`]: the chunk at `offset` of a snapshot of `total` bytes.
+    Loaded {
+        to: NodeId,
+        meta: SnapshotMeta,
+        total: u64,
+        offset: u64,
+        data: Bytes,
     },
     /// The state machine's database is durable up to `last`.
     Synced {
@@ -78,10 +79,9 @@ pub(crate) enum Completion {
     /// The state's digest at this index, with its tag.
     Digest(Index, Option<(u32, u64)>),
     /// The state's application version, or why the trial of its migration has failed.
-    #[cfg_attr(not(feature = "driver"), allow(dead_code))]
     Tried(Result<u32, String>),
     #[cfg_attr(not(feature = "driver"), allow(dead_code))]
-    Report(Box<super::Event>),
+    Report(Box<Event>),
     Damage(Damage),
 }
 
@@ -91,10 +91,4 @@ pub(crate) struct Download {
     pub(crate) term: Term,
     pub(crate) last: EntryId,
     pub(crate) total: u64,
-}
-
-impl From<Task> for super::EngineOutput {
-    fn from(task: Task) -> Self {
-        Self::Snapshot(SnapshotTask(task))
-    }
 }

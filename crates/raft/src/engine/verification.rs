@@ -26,7 +26,7 @@ use super::consensus::applying::Applying;
 use super::consensus::replication::Progress;
 use super::repair::{Repairs, report_lifetime};
 use super::sleep::Sleep;
-use super::{EngineOutput, Event};
+use super::{Event, Output};
 use crate::types::entry::{Index, Term};
 use crate::types::envelope::{Comparison, Control, Dispute, Repair};
 
@@ -101,10 +101,9 @@ impl Verification {
         Self { has_digest, has_type_layout, ..Self::default() }
     }
 
-    /// Continues with the state machine of the engine that this one replaces. That state machine is in
-    /// quarantine.
-    pub(super) fn inherit(&mut self, old: &Self) {
-        *self = Self { is_paused: true, ..Self::new(old.has_digest, old.has_type_layout) };
+    /// Compares nothing yet, because the state machine of the engine that this one replaces is in quarantine.
+    pub(super) fn start_in_quarantine(&mut self) {
+        self.is_paused = true;
     }
 
     #[inline]
@@ -410,7 +409,7 @@ impl Verification {
         );
         if target == dispatched && applying.is_restored() {
             self.startup.digest_begun();
-            state.outbox.push(EngineOutput::Digest);
+            state.outbox.push(Output::Digest);
         } else {
             self.digest_computed(state, target, None);
         }

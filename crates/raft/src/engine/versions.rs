@@ -15,13 +15,11 @@ use crate::types::membership::{Configuration, Report, Revision};
 /// What this node's program supports, and how far it has shown that it can read the node's data.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Versions {
-    /// `None` for a driver that has attached no applier.
-    application_version: Option<u32>,
+    application_version: u32,
     /// Whether this node describes its command type to its peers.
     has_vocabulary: bool,
     /// The end of the log at the start, until it is applied.
     replaying: Option<Index>,
-    tries_migrations: bool,
     trial: Trial,
     /// When the last trial ended.
     tried_at: Time,
@@ -31,12 +29,14 @@ pub(super) struct Versions {
 
 impl Versions {
     pub(super) fn new(state: &State, application_version: u32, has_vocabulary: bool) -> Self {
-        Self {
-            application_version: Some(application_version),
+        let mut versions = Self {
+            application_version,
             has_vocabulary,
             replaying: Some(state.log.last()).filter(|end| *end > 0),
             ..Self::default()
-        }
+        };
+        versions.repeat_trial(state);
+        versions
     }
 
     /// The same program on a node that has given up its log.
@@ -58,7 +58,7 @@ impl Versions {
     /// The application version that this node reports. A program that cannot read or migrate the node's data
     /// must not raise the cluster's, because that would also lock out the program that can.
     pub(super) fn declared(&self, state: &State) -> u32 {
-        let own = self.application_version.unwrap_or(0);
+        let own = self.application_version;
         let is_proven = self.replaying.is_none() && self.trial == Trial::Passed;
         if is_proven || state.log.last() == 0 {
             own
@@ -93,7 +93,7 @@ impl Versions {
     pub(super) fn is_ahead_of_cluster(&self, state: &State) -> bool {
         let current = state.configuration();
         match current.revision {
-            Some(revision) => self.application_version > Some(revision.application),
+            Some(revision) => self.application_version > revision.application,
             None => current.has_instance(),
         }
     }
@@ -159,10 +159,8 @@ impl Versions {
     /// Fails if the newest configuration needs a newer application version than this node has.
     pub(super) fn check_own(&self, state: &State) -> Result<(), Misconfiguration> {
         let cluster = state.configuration().application_version();
-        match self.application_version {
-            Some(own) if own < cluster => Err(Misconfiguration::ApplicationTooOld { own, cluster }),
-            _ => Ok(()),
-        }
+        let own = self.application_version;
+        if own < cluster { Err(Misconfiguration::ApplicationTooOld { own, cluster }) } else { Ok(()) }
     }
 }
 

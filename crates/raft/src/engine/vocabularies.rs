@@ -86,12 +86,6 @@ impl Vocabularies {
         Self { own, ..Self::default() }
     }
 
-    /// The same program on a node that has given up its log. The peers send their vocabularies again after
-    /// its new hellos.
-    pub(super) fn without_peers(self) -> Self {
-        Self::new(self.own)
-    }
-
     /// An exchange of vocabularies follows each exchange of hellos.
     pub(super) fn hello_received(
         &mut self,

@@ -27,7 +27,7 @@ use super::typed_state::TypedState;
 use crate::engine::{Event, Status};
 use crate::storage::StorageClaim;
 use crate::types::read_token::ReadToken;
-use crate::types::seed::Doubt;
+use crate::types::seed::WaitReason;
 
 /// What the handles of one node share. The node stops when this is dropped.
 pub(crate) struct AnyNode {
@@ -99,7 +99,7 @@ impl AnyNode {
         !self.driver.inbox().is_running()
     }
 
-    pub(super) fn doubt(&self) -> Option<Doubt> {
+    pub(super) fn doubt(&self) -> Option<WaitReason> {
         let doubt = self.seeding.as_ref()?.doubt()?;
         (!self.status().is_caught_up()).then_some(doubt)
     }

@@ -43,10 +43,7 @@ pub(crate) use self::work::{Pending, Quota, ReadJob, ReadLimit, Reply, Request, 
 use crate::engine::io::{Committed, ProposalId, ReadId};
 use crate::engine::status::Availability;
 use crate::engine::tasks::{HealStep, SnapshotTask, Task};
-use crate::engine::{
-    AdminRequest, EncodedCommand, Engine, EngineInput, EngineOutput, Event, Input, Output, Snapshots,
-    deferral,
-};
+use crate::engine::{AdminRequest, EncodedCommand, Engine, Event, Input, Output, Snapshots, deferral};
 use crate::node::feed::buffer::Buffer;
 use crate::node::links::{Links, addresses};
 use crate::node::logging::log;
@@ -92,8 +89,8 @@ impl Host for RaftHost {
     type Job = DiskJob;
     type Error = StopReason;
 
-    fn timer() -> EngineInput {
-        Input::Deadline.into()
+    fn timer() -> Input {
+        Input::Deadline
     }
 
     fn request(&mut self, request: Request, cx: &mut Context<'_, Self>) {
@@ -110,7 +107,7 @@ impl Host for RaftHost {
             }
             Request::Read(level, job) => {
                 let id = ReadId(self.reads.insert((job, cx.now() + self.read_timeout)));
-                cx.handle(EngineInput::Read { id, level });
+                cx.handle(Input::Read { id, level });
             }
             Request::Local(job) | Request::Inspect(job) if cx.core().is_quarantined() => {
                 job(Err(ReadError::Quarantined))
@@ -130,7 +127,7 @@ impl Host for RaftHost {
                     }
                 }
                 let id = self.admin.insert(Some(reply));
-                cx.handle(EngineInput::Admin { id, request });
+                cx.handle(Input::Admin { id, request });
             }
             Request::LocalMembers(reply) => drop(reply.send(cx.core().members())),
             #[cfg(feature = "typed")]
@@ -146,7 +143,7 @@ impl Host for RaftHost {
         }
     }
 
-    fn output(&mut self, output: EngineOutput, cx: &mut Context<'_, Self>) {
+    fn output(&mut self, output: Output, cx: &mut Context<'_, Self>) {
         // The read token must cover this output before the state machine responds to a caller. A quarantined
         // node's log may have been replaced by an empty one, and its token must not move back.
         let token = cx.core().read_token();
@@ -154,16 +151,42 @@ impl Host for RaftHost {
             self.observer.token(token);
         }
         match output {
-            EngineOutput::Raft(output) => self.raft_output(output, cx),
-            EngineOutput::Send { to, envelope } => {
-                if let Err(unsent) = self.links.send(to, envelope) {
-                    cx.handle(EngineInput::Unsent(*unsent));
+            Output::Persist(write) => {
+                // The storage's thread sends the acknowledgement only after its sync, so it still follows the
+                // durable write.
+                let acknowledgement =
+                    if self.disk_acknowledges { cx.core_mut().take_acknowledgement(write.id) } else { None };
+                cx.submit(DiskJob::Write(write, acknowledgement.map(Box::new)));
+            }
+            Output::Load(request) => cx.submit(DiskJob::Load(request)),
+            Output::Apply(batch) => self.apply(batch, cx),
+            Output::Restore(meta) => {
+                let (reply, snapshot) = oneshot::channel();
+                cx.submit(DiskJob::Restore(meta, reply));
+                self.queue_job(Job::Restore(snapshot));
+            }
+            Output::TakeSnapshot { .. } => self.queue_job(Job::TakeSnapshot),
+            Output::ProposalFailed { id, error } => self.proposal_failed(id, error, cx),
+            Output::ReadReady { id } => {
+                if let Some((job, deadline)) = self.reads.remove(id.0) {
+                    self.queue_job(Job::Read(job, deadline));
                 }
             }
-            EngineOutput::SetAddress { node, address } => {
+            Output::ReadFailed { id, error } => {
+                if let Some((job, _)) = self.reads.remove(id.0) {
+                    job(Err(error));
+                }
+            }
+            Output::Event(event) => self.event(event),
+            Output::Send { to, envelope } => {
+                if let Err(unsent) = self.links.send(to, envelope) {
+                    cx.handle(Input::Unsent(*unsent));
+                }
+            }
+            Output::SetAddress { node, address } => {
                 self.observer.origin.span().in_scope(|| self.links.set_address(node, &address));
             }
-            EngineOutput::AdminDone { id, result } => match self.admin.remove(id) {
+            Output::AdminDone { id, result } => match self.admin.remove(id) {
                 Some(Some(reply)) => {
                     // The caller may read the status as soon as it has the answer.
                     self.observer.status(cx.core().status());
@@ -172,10 +195,11 @@ impl Host for RaftHost {
                 Some(None) => cx.stop(Stop::Shutdown),
                 None => {}
             },
-            EngineOutput::Stop(problem) => cx.stop(Stop::Failed(StopReason::Misconfigured(problem))),
-            EngineOutput::Snapshot(task) => self.route_task(task, cx),
-            EngineOutput::SyncStateMachine => self.queue_job(Job::Sync),
-            EngineOutput::Digest => self.queue_job(Job::Digest),
+            Output::Stop(problem) => cx.stop(Stop::Failed(StopReason::Misconfigured(problem))),
+            Output::Snapshot(task) => self.route_task(task, cx),
+            Output::SyncStateMachine => self.queue_job(Job::Sync),
+            Output::Digest => self.queue_job(Job::Digest),
+            Output::TryMigration => self.queue_job(Job::TryMigration),
         }
     }
 
@@ -184,7 +208,7 @@ impl Host for RaftHost {
         if self.next_clock <= cx.now() {
             self.next_clock = cx.now() + Duration::from_secs(1);
             let simulated = self.start_time.and_then(|start| start.checked_add(cx.now().since(Time::ZERO)));
-            cx.handle(EngineInput::WallClock(simulated.unwrap_or_else(wall_clock)));
+            cx.handle(Input::WallClock(simulated.unwrap_or_else(wall_clock)));
         }
         let engine = cx.core();
         let status = engine.status();
@@ -203,12 +227,12 @@ impl Host for RaftHost {
         }
     }
 
-    fn is_deferred(input: &EngineInput, key: u64) -> bool {
+    fn is_deferred(input: &Input, key: u64) -> bool {
         deferral::is_deferred(input, key)
     }
 
     fn shutdown(&mut self, cx: &mut Context<'_, Self>) {
-        cx.handle(EngineInput::Admin { id: self.admin.insert(None), request: AdminRequest::StepDown });
+        cx.handle(Input::Admin { id: self.admin.insert(None), request: AdminRequest::StepDown });
     }
 
     fn reject(request: Request) {
@@ -262,7 +286,7 @@ impl RaftHost {
         #[cfg(feature = "metrics")]
         self.observer.metrics.proposals.increment(1);
         let id = ProposalId(self.proposals.insert(reply));
-        cx.handle(EngineInput::Propose { id, command });
+        cx.handle(Input::Propose { id, command });
     }
 
     fn seed_request(&mut self, request: SeedRequest, cx: &mut Context<'_, Self>) {
@@ -285,7 +309,6 @@ impl RaftHost {
         match task {
             SnapshotTask(Task::KeepState) => self.queue_job(Job::BackUpContradicted(cx.core().lineage())),
             SnapshotTask(Task::BackUpState) => self.queue_job(Job::BackUpOverruled(cx.core().lineage())),
-            SnapshotTask(Task::TryMigration) => self.queue_job(Job::TryMigration),
             SnapshotTask(Task::Heal(step)) => {
                 if let HealStep::Suspend = step {
                     self.fail_calls(cx);
@@ -296,64 +319,37 @@ impl RaftHost {
         }
     }
 
-    fn raft_output(&mut self, output: Output, cx: &mut Context<'_, Self>) {
-        match output {
-            Output::Persist(write) => {
-                // The storage's thread sends the acknowledgement only after its sync, so it still follows the
-                // durable write.
-                let acknowledgement =
-                    if self.disk_acknowledges { cx.core_mut().take_acknowledgement(write.id) } else { None };
-                cx.submit(DiskJob::Write(write, acknowledgement.map(Box::new)));
-            }
-            Output::Load(request) => cx.submit(DiskJob::Load(request)),
-            Output::LoadSnapshot { .. } => unreachable!("an attached engine loads snapshots with tasks"),
-            Output::Apply(batch) => {
-                // The state machine's task publishes its progress, which must not pass the published commit
-                // index.
-                self.observer.status(cx.core().status());
-                let replies = self.replies(&batch);
-                #[cfg(feature = "metrics")]
-                for reply in replies.iter().flatten() {
-                    let waited = (cx.now() + self.proposal_timeout).since(reply.deadline);
-                    self.observer.metrics.commit_duration.record(waited);
-                }
-                self.queue_job(Job::Apply(batch, replies));
-            }
-            Output::Restore(meta) => {
-                let (reply, snapshot) = oneshot::channel();
-                cx.submit(DiskJob::Restore(meta, reply));
-                self.queue_job(Job::Restore(snapshot));
-            }
-            Output::TakeSnapshot { .. } => self.queue_job(Job::TakeSnapshot),
-            Output::ProposalFailed { id, mut error } => {
-                if let ProposeError::VersionRequired { is_manual, .. } = &mut error {
-                    *is_manual = cx.core().config().manual_version_commit;
-                }
-                #[cfg(feature = "metrics")]
-                self.observer.metrics.proposals_failed.increment(1);
-                if let Some(reply) = self.proposals.remove(id.0) {
-                    self.quota.fail(reply, error);
-                }
-            }
-            Output::ReadReady { id } => {
-                if let Some((job, deadline)) = self.reads.remove(id.0) {
-                    self.queue_job(Job::Read(job, deadline));
-                }
-            }
-            Output::ReadFailed { id, error } => {
-                if let Some((job, _)) = self.reads.remove(id.0) {
-                    job(Err(error));
-                }
-            }
-            Output::Event(event) => {
-                match event {
-                    Event::Damaged { .. } => self.queue_job(Job::RewriteSessions),
-                    Event::Quarantined { .. } => self.queue_job(Job::DropEvents),
-                    _ => {}
-                }
-                self.observer.event(event);
-            }
+    fn apply(&mut self, batch: Vec<Committed>, cx: &mut Context<'_, Self>) {
+        // The state machine's task publishes its progress, which must not pass the published commit
+        // index.
+        self.observer.status(cx.core().status());
+        let replies = self.replies(&batch);
+        #[cfg(feature = "metrics")]
+        for reply in replies.iter().flatten() {
+            let waited = (cx.now() + self.proposal_timeout).since(reply.deadline);
+            self.observer.metrics.commit_duration.record(waited);
         }
+        self.queue_job(Job::Apply(batch, replies));
+    }
+
+    fn proposal_failed(&mut self, id: ProposalId, mut error: ProposeError, cx: &mut Context<'_, Self>) {
+        if let ProposeError::VersionRequired { is_manual, .. } = &mut error {
+            *is_manual = cx.core().config().manual_version_commit;
+        }
+        #[cfg(feature = "metrics")]
+        self.observer.metrics.proposals_failed.increment(1);
+        if let Some(reply) = self.proposals.remove(id.0) {
+            self.quota.fail(reply, error);
+        }
+    }
+
+    fn event(&mut self, event: Event) {
+        match event {
+            Event::Damaged { .. } => self.queue_job(Job::RewriteSessions),
+            Event::Quarantined { .. } => self.queue_job(Job::DropEvents),
+            _ => {}
+        }
+        self.observer.event(event);
     }
 
     /// Ends the calls that the engine has forgotten.
@@ -376,7 +372,7 @@ impl RaftHost {
         if self.next_links_poll <= cx.now() {
             self.next_links_poll = cx.now() + self.links_poll_interval;
             for node in self.links.duplicate_nodes() {
-                cx.handle(EngineInput::DuplicateNode(node));
+                cx.handle(Input::DuplicateNode(node));
             }
             self.no_leader.update(cx.core(), &*self.links, cx.now());
         }

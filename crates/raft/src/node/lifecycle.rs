@@ -6,7 +6,7 @@ use tokio::sync::{broadcast, watch};
 use super::Node;
 use super::stop::StopReason;
 use crate::engine::{Event, Status};
-use crate::types::seed::Doubt;
+use crate::types::seed::WaitReason;
 use crate::types::state_machine::StateMachine;
 
 /// # Status and shutdown
@@ -103,7 +103,7 @@ impl<S: StateMachine> Node<S> {
     /// Why a node with a [`Seed`](crate::Seed) had not formed or joined a cluster at its last search. `None`
     /// while it is ready.
     #[doc(alias = "waiting reason")]
-    pub fn doubt(&self) -> Option<Doubt> {
+    pub fn doubt(&self) -> Option<WaitReason> {
         self.any.doubt()
     }
 

@@ -14,7 +14,7 @@ use quorate_core::NodeId;
 use quorate_driver::Host;
 use quorate_driver::network::Network;
 
-use crate::engine::{Engine, EngineInput};
+use crate::engine::{Engine, Input};
 use crate::types::config::Config;
 use crate::types::entry::Entry;
 pub use crate::types::envelope::Envelope;
@@ -177,7 +177,7 @@ impl Inbox {
     }
 
     fn liveness(&self, node: NodeId, is_up: bool) {
-        self.0.notify(EngineInput::Liveness { node, is_up });
+        self.0.notify(Input::Liveness { node, is_up });
     }
 
     /// Delivers a message without blocking.
@@ -199,13 +199,13 @@ impl fmt::Debug for Inbox {
 trait Deliver: Send + Sync {
     fn deliver(&self, from: NodeId, message: Envelope) -> Result<(), InboxError>;
     /// For rare inputs that must not be dropped.
-    fn notify(&self, input: EngineInput);
+    fn notify(&self, input: Input);
     /// Ties the node's health to the transport.
     fn attach(&self, network: &Network);
 }
 
 impl<H: Host<Core = Engine>> Deliver for quorate_driver::Inbox<H> {
-    fn notify(&self, input: EngineInput) {
+    fn notify(&self, input: Input) {
         self.complete(input);
     }
 
@@ -215,7 +215,7 @@ impl<H: Host<Core = Engine>> Deliver for quorate_driver::Inbox<H> {
 
     fn deliver(&self, from: NodeId, envelope: Envelope) -> Result<(), InboxError> {
         let bytes = message_bytes(&envelope);
-        self.deliver(EngineInput::Received { from, envelope }, bytes).map_err(|error| match error {
+        self.deliver(Input::Received { from, envelope }, bytes).map_err(|error| match error {
             quorate_driver::Error::Full { .. } => InboxError::Full,
             _ => InboxError::Stopped,
         })

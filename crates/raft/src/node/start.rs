@@ -8,12 +8,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use quorate_core::{Fingerprint, Schema, Time};
+use quorate_core::{Fingerprint, Schema};
 use quorate_driver::simulation;
 use quorate_transport::Transport;
 use tokio::task::spawn_blocking;
 
-use self::effective_config::{check_first_configuration, fit_to_environment, rejected};
+use self::effective_config::{check_first_configuration, fit_to_environment};
 use super::driver::seed::{self, Seeding};
 use super::driver::{self, Opened, ReadLimit};
 use super::links::{Links, TransportGroups, TransportLinks, addresses};
@@ -27,8 +27,8 @@ use super::{AnyNode, Node};
 use crate::engine::status::Availability;
 use crate::engine::{AnyApplier, Applier, ApplyError, Engine};
 use crate::storage::{Damage, HealthCheck, Recovered, Storage, StorageError};
-use crate::types::config::{Config, Draws};
-use crate::types::error::{SettingError, StartError, UnusableAddress};
+use crate::types::config::{Config, Draws, InvalidConfig};
+use crate::types::error::{StartError, UnusableAddress};
 use crate::types::state_machine::StateMachine;
 use crate::types::state_machine::interceptor::Interceptor;
 
@@ -121,8 +121,8 @@ type NewApplier = Box<dyn FnOnce() -> Result<Box<AnyApplier>, ApplyError> + Send
 /// The links of the config's group on a transport.
 fn transport_links(config: &Config, transport: Arc<dyn Transport>) -> Result<Arc<dyn Links>, StartError> {
     if transport.local().node != config.node {
-        let value = format!("{} (the transport's is {})", config.node, transport.local().node);
-        return Err(rejected(config, SettingError::new("node", "must equal the transport's node ID", value)));
+        let allowed = format!("the transport's node ID, {}", transport.local().node);
+        return Err(InvalidConfig::new("node", config.node.get(), allowed).into());
     }
     Ok(Arc::new(TransportGroups::new(transport)?.links(config.group)))
 }
@@ -151,7 +151,7 @@ async fn run(
     //    from restarting, so
     // that error waits until the storage shows whether the node is empty.
     let repeated = config.repeated.take();
-    config.check().map_err(|error| rejected(&config, error))?;
+    config.check()?;
     let seed_links = seed::check(&config, links.as_ref())?;
 
     // 2. Recover the storage. The claim comes first, because a recovery may write.
@@ -169,16 +169,15 @@ async fn run(
         log!(error, config, %error, "invalid member list; using the ID's last address");
     }
 
-    // 4. Build the engine, which refuses another node's storage before the state machine's database is read.
+    // 4. Load the state machine. Another node's storage is refused before the database is read.
+    Engine::check_storage(&config, &recovered)?;
     #[cfg(feature = "typed")]
     let typed = TypedState::new(&config, &recovered, links.as_ref());
-    let core = Engine::new(config.clone(), recovered, draws.boot, draws.seed, Time::ZERO)?;
-    let mut applier = stop::guarded(applier).map_err(StopReason::into_start_error)?;
-    applier.state.session_bytes_max = config.session_bytes_max;
+    let applier = stop::guarded(applier).map_err(StopReason::into_start_error)?;
     let machine = MachineFacts::of(&applier);
 
-    // 5. Start the tasks. The seed's task calls the driver, and dropping the node stops them all.
-    let running = driver::start(&config, core, storage, applier, links)?;
+    // 5. Start the engine and the tasks. The seed's task calls the driver, and dropping the node stops them all.
+    let running = driver::start(&config, recovered, storage, applier, links, draws)?;
     let driver = Arc::new(running.driver);
     let seeding = seed_links.and_then(|links| Seeding::start(&config, Arc::clone(&driver), &links));
     let node = Arc::new(AnyNode {
@@ -229,7 +228,7 @@ impl MachineFacts {
         let facts = &applier.state.facts;
         let exact = facts.transcoder.filter(|transcoder| transcoder.schema.is_exact());
         Self {
-            uses_time: applier.uses_time(),
+            uses_time: facts.uses_time,
             schema: facts.schema,
             exact_version: exact.map_or(0, |transcoder| transcoder.version),
             has_response_codec: facts.has_response_codec,

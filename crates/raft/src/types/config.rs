@@ -1,7 +1,6 @@
 //! A node's settings, and how to check and load them.
 
 mod check;
-#[cfg(feature = "driver")]
 mod draws;
 #[cfg(feature = "serde")]
 mod file;
@@ -12,13 +11,11 @@ use std::time::{Duration, SystemTime};
 use quorate_core::NodeId;
 pub use quorate_core::{Checkable, InvalidConfig};
 
-#[cfg(feature = "driver")]
-#[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 pub use self::draws::Draws;
 #[cfg(feature = "driver")]
 pub(crate) use self::draws::random;
 use crate::types::entry::Membership;
-use crate::types::error::{SettingError, UnusableAddress};
+use crate::types::error::UnusableAddress;
 use crate::types::seed::Seed;
 
 /// A node's settings. The defaults suit a local network and disks that sync within milliseconds.
@@ -49,7 +46,7 @@ use crate::types::seed::Seed;
 /// config.election_timeout_min = Duration::from_secs(1);
 /// config.election_timeout_max = Duration::from_secs(2);
 /// config.check()?;
-/// # Ok::<(), quorate_raft::error::SettingError>(())
+/// # Ok::<(), quorate_raft::config::InvalidConfig>(())
 /// ```
 ///
 /// # Loading
@@ -361,7 +358,7 @@ impl Config {
     ///
     /// let config = Config::new(2).members([(1, "db1:7000"), (2, "db2:7000"), (3, "db3:7000")]);
     /// config.check()?;
-    /// # Ok::<(), quorate_raft::error::SettingError>(())
+    /// # Ok::<(), quorate_raft::config::InvalidConfig>(())
     /// ```
     #[doc(alias("initial cluster", "peers", "join"))]
     pub fn members<N: Into<NodeId>, A: ToString>(
@@ -444,29 +441,29 @@ impl Config {
         self.bootstrap.iter().flat_map(|first| first.voters.keys().copied()).collect()
     }
 
-    /// Checks the settings. Starting a node does this too, and logs the error.
+    /// Checks the settings. Starting a node does this too.
     ///
     /// ```
     /// let mut config = quorate_raft::Config::new(1);
     /// config.reads_max = 0;
     /// assert_eq!(
     ///     config.check().unwrap_err().to_string(),
-    ///     "reads_max: must not be zero, but is 0"
+    ///     "invalid config: `reads_max` is 0; allowed: above zero"
     /// );
     /// ```
     ///
     /// # Errors
     ///
-    /// [`SettingError`] gives the first invalid field, its range and its value.
-    pub fn check(&self) -> Result<(), SettingError> {
-        check::check(self).map_err(SettingError::from)
+    /// [`InvalidConfig`] gives the first invalid field, its range and its value.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
+        check::check(self)
     }
 }
 
 /// Applies the same rules as [`Config::check`].
 impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
-        check::check(self).map_err(InvalidConfig::from)
+        check::check(self)
     }
 }
 

@@ -5,7 +5,7 @@ mod misconfiguration;
 
 use quorate_core::NodeId;
 #[doc(no_inline)]
-pub use quorate_core::{HasOutcome, Outcome};
+pub use quorate_core::{HasOutcome, InvalidConfig, Outcome};
 
 pub use self::admin::{AdminError, UnusableAddress};
 pub use self::misconfiguration::Misconfiguration;
@@ -233,49 +233,13 @@ impl ReadError {
     }
 }
 
-/// An invalid setting, or recovered state that the node cannot use.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{field}: {reason}")]
-pub struct ConfigError {
-    /// The field of [`Config`](crate::Config), or `recovered`.
-    pub field: &'static str,
-    /// Why it is invalid.
-    pub reason: &'static str,
-}
-
-/// An invalid setting with its value, from [`Config::check`](crate::Config::check).
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{field}: {reason}, but is {value}")]
-#[non_exhaustive]
-pub struct SettingError {
-    /// The field of [`Config`](crate::Config).
-    pub field: &'static str,
-    /// The rule that the value violates.
-    pub reason: &'static str,
-    /// The rejected value, with any value that the rule compares it to.
-    pub value: String,
-}
-
-impl SettingError {
-    pub(crate) fn new(field: &'static str, reason: &'static str, value: impl ToString) -> Self {
-        Self { field, reason, value: value.to_string() }
-    }
-}
-
-impl From<SettingError> for ConfigError {
-    fn from(SettingError { field, reason, .. }: SettingError) -> Self {
-        Self { field, reason }
-    }
-}
-
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// A setting or the recovered state is invalid. A rejected value is logged, and
-    /// [`Config::check`](crate::Config::check) returns it.
-    #[error("invalid Raft config: {0}")]
-    Config(#[from] ConfigError),
+    /// A setting is invalid, or does not fit the transport or the storage.
+    #[error("the Raft node did not start: {0}")]
+    Config(#[from] InvalidConfig),
     /// The storage is empty, and an entry of [`Config::members`](crate::Config::members) cannot work.
     #[error("invalid Raft member list: {0}")]
     UnusableAddress(#[from] UnusableAddress),
@@ -305,7 +269,7 @@ pub enum StartError {
     Misconfigured(#[from] Misconfiguration),
     /// A setting of the server for clients is invalid.
     #[error(transparent)]
-    Server(quorate_core::InvalidConfig),
+    Server(InvalidConfig),
 }
 
 impl StartError {

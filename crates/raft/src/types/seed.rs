@@ -4,9 +4,9 @@
 mod config;
 mod decision;
 mod disagreement;
-mod doubt;
+mod wait_reason;
 
 pub use self::config::{Autopilot, Seed};
 pub use self::decision::{Action, Decision, Reason};
 pub use self::disagreement::Disagreement;
-pub use self::doubt::Doubt;
+pub use self::wait_reason::WaitReason;

@@ -1,10 +1,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use quorate_raft::config::Draws;
 use quorate_raft::engine::{
-    AdminRequest, BootId, Core, Engine, EngineInput, EngineOutput, Envelope, Input, Output, ReadId, Time,
+    AdminRequest, BootId, Core, Engine, Envelope, Input, Output, ReadId, ReadLevel, Snapshots, Time,
 };
 use quorate_raft::members::Change;
+use quorate_raft::simulation::snapshot_taken;
 use quorate_raft::state_machine::Bytes;
 use quorate_raft::status::Status;
 use quorate_raft::storage::{Memory, Storage};
@@ -13,6 +15,7 @@ use quorate_raft::{Config, NodeId};
 /// Engines with instant disks, stepped one message at a time.
 pub(super) struct Net {
     engines: BTreeMap<u64, Engine>,
+    snapshots: BTreeMap<u64, Snapshots>,
     disks: BTreeMap<u64, Memory>,
     queue: VecDeque<(u64, u64, Envelope)>,
     now: Time,
@@ -33,6 +36,7 @@ impl Net {
         let connected = (1..=5).collect();
         let mut net = Self {
             engines,
+            snapshots: BTreeMap::new(),
             disks,
             queue,
             now: Time::ZERO,
@@ -59,9 +63,11 @@ impl Net {
         let mut config = Config::new(id).members([(1, "a:1"), (2, "b:1"), (3, "c:1")]);
         (self.tune)(&mut config);
         let recovered = self.disks.entry(id).or_insert(Memory::new(0)).recover().expect("it recovers");
-        let engine = Engine::new(config, recovered, BootId::new(self.boots), self.boots, self.now);
-        self.engines.insert(id, engine.expect("it starts"));
-        self.input(id, Input::Deadline.into());
+        let draws = Draws { boot: BootId::new(self.boots), seed: self.boots };
+        let (engine, snapshots) = crate::engines::start_with(config, recovered, draws, self.now);
+        self.engines.insert(id, engine);
+        self.snapshots.insert(id, snapshots);
+        self.input(id, Input::Deadline);
     }
 
     pub(super) fn status(&self, id: u64) -> Status {
@@ -85,7 +91,7 @@ impl Net {
     }
 
     pub(super) fn admin(&mut self, id: u64, request: AdminRequest) {
-        self.input(id, EngineInput::Admin { id: 0, request });
+        self.input(id, Input::Admin { id: 0, request });
     }
 
     pub(super) fn change(&mut self, id: u64, change: Change) {
@@ -101,7 +107,7 @@ impl Net {
     }
 
     pub(super) fn read(&mut self, id: u64) {
-        self.input(id, Input::Read { id: ReadId(0) }.into());
+        self.input(id, Input::Read { id: ReadId(0), level: ReadLevel::Linearizable });
     }
 
     pub(super) fn pass(&mut self) {
@@ -114,38 +120,37 @@ impl Net {
         while !done(self) && self.now < end {
             let Some((from, to, envelope)) = self.queue.pop_front() else {
                 self.now += Duration::from_millis(5);
-                (1..=5).for_each(|id| self.input(id, Input::Deadline.into()));
+                (1..=5).for_each(|id| self.input(id, Input::Deadline));
                 continue;
             };
             if (self.drops)(&envelope) {
                 self.dropped.push(envelope);
             } else if self.connected.contains(&from) && self.connected.contains(&to) {
                 self.delivered.push(envelope.clone());
-                self.input(to, EngineInput::Received { from: from.into(), envelope });
+                self.input(to, Input::Received { from: from.into(), envelope });
             }
         }
         done(self)
     }
 
-    pub(super) fn input(&mut self, id: u64, input: EngineInput) {
+    pub(super) fn input(&mut self, id: u64, input: Input) {
         let (engine, disk) = self.engines.get_mut(&id).zip(self.disks.get_mut(&id)).expect("it was started");
         engine.handle(self.now, input);
         while let Some(output) = engine.poll() {
             match output {
-                EngineOutput::Send { to, envelope } => self.queue.push_back((id, to.get(), envelope)),
-                EngineOutput::Raft(Output::ReadReady { .. }) => self.reads_ready += 1,
-                EngineOutput::Raft(output) => {
-                    if let Some(completion) = carry_out(disk, output) {
-                        engine.handle(self.now, completion.into());
+                Output::Send { to, envelope } => self.queue.push_back((id, to.get(), envelope)),
+                Output::ReadReady { .. } => self.reads_ready += 1,
+                output => {
+                    if let Some(completion) = carry_out(disk, &self.snapshots[&id], output) {
+                        engine.handle(self.now, completion);
                     }
                 }
-                _ => {}
             }
         }
     }
 }
 
-fn carry_out(disk: &mut Memory, output: Output) -> Option<Input> {
+fn carry_out(disk: &mut Memory, snapshots: &Snapshots, output: Output) -> Option<Input> {
     Some(match output {
         Output::Persist(write) => {
             disk.write(&write).expect("the write is valid");
@@ -155,16 +160,10 @@ fn carry_out(disk: &mut Memory, output: Output) -> Option<Input> {
             request,
             entries: disk.entries(request.from, request.to, request.max_bytes).ok()?,
         },
-        Output::LoadSnapshot { to, .. } => Input::SnapshotLoaded {
-            to,
-            meta: disk.snapshot().ok()??.meta,
-            total: 0,
-            offset: 0,
-            data: Bytes::new(),
-        },
+        Output::Snapshot(task) => snapshots.run(task, disk).ok()??,
         Output::Apply(batch) => Input::Applied(batch.last()?.id.index),
         Output::Restore(meta) => Input::Applied(meta.last.index),
-        Output::TakeSnapshot { last } => Input::SnapshotTaken { last, data: Bytes::new() },
+        Output::TakeSnapshot { last } => snapshot_taken(last, Bytes::new()),
         _ => return None,
     })
 }

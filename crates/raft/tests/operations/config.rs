@@ -81,10 +81,19 @@ fn an_invalid_setting_is_reported_with_its_value() {
     let mut unlisted = Config::new(4);
     unlisted.bootstrap = Some([1u64, 2].into_iter().collect());
     for (config, expected) in [
-        (slow, "a third of election_timeout_min, but is 200ms (election_timeout_min is 300ms)"),
-        (unlisted, "must include this node, but is [1, 2] on node 4"),
-        (Config::new(1).members([(1, "a:1"), (2, "a:1")]), r#"but is "a:1" for nodes 1 and 2"#),
-        (Config::new(1).members([(1, "a\n:1")]), r#"but is "a\n:1" for node 1"#),
+        (
+            slow,
+            "is 200ms; allowed: at most a third of the shortest election timeout (election_timeout_min is 300ms)",
+        ),
+        (unlisted, "is [1, 2]; allowed: a list with the node's own ID, 4"),
+        (
+            Config::new(1).members([(1, "a:1"), (2, "a:1")]),
+            r#"is "a:1"; allowed: different addresses for nodes 1 and 2"#,
+        ),
+        (
+            Config::new(1).members([(1, "a\n:1")]),
+            r#"is "a\n:1"; allowed: at most 512 bytes and no control characters for node 1"#,
+        ),
     ] {
         let error = config.check().unwrap_err();
         assert!(error.to_string().ends_with(expected), "{error}");

@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, StoreId, Time};
 use quorate_raft::Config;
-use quorate_raft::engine::{EngineInput, EngineOutput, Envelope, Input, Output};
+use quorate_raft::engine::{Envelope, Input, Output};
 use quorate_raft::storage::{Entry, Index, Memory, Recovered, Storage};
 use quorate_raft::wire::{self, Message, Payload};
 
@@ -65,21 +65,21 @@ pub(super) fn form_cluster() -> (Recovered, Peers) {
     while nodes[&THIS].0.status().commit == 0 {
         let now = nodes[&THIS].0.deadline().expect("an initial member has a timer");
         assert!(now < Time::from_millis(60_000), "the cluster does not form");
-        let mut inputs = VecDeque::from([(THIS, EngineInput::from(Input::Deadline))]);
+        let mut inputs = VecDeque::from([(THIS, Input::Deadline)]);
         while let Some((node, input)) = inputs.pop_front() {
             let (engine, disk) = nodes.get_mut(&node).expect("a node");
             engine.handle(now, input);
             while let Some(output) = engine.poll() {
                 match output {
-                    EngineOutput::Send { to, envelope } => {
+                    Output::Send { to, envelope } => {
                         if to == THIS && envelope.message().is_some() {
                             heard.insert(node, envelope.clone());
                         }
-                        inputs.push_back((to, EngineInput::Received { from: node, envelope }));
+                        inputs.push_back((to, Input::Received { from: node, envelope }));
                     }
-                    EngineOutput::Raft(Output::Persist(write)) => {
+                    Output::Persist(write) => {
                         disk.write(&write).and_then(|()| disk.sync()).expect("a memory takes writes");
-                        engine.handle(now, Input::Persisted(write.id).into());
+                        engine.handle(now, Input::Persisted(write.id));
                     }
                     _ => {}
                 }

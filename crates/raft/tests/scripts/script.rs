@@ -9,8 +9,9 @@ use bytes::Bytes;
 use quorate_core::{BootId, Core, NodeId, Time};
 use quorate_raft::Config;
 use quorate_raft::engine::{
-    Committed, Engine, EngineInput, EngineOutput, Envelope, Input, Output, ProposalId, ReadId, Snapshots,
+    Committed, Engine, Envelope, Input, Output, ProposalId, ReadId, ReadLevel, Snapshots,
 };
+use quorate_raft::simulation::snapshot_taken;
 use quorate_raft::status::Event;
 use quorate_raft::storage::{Entry, EntryPayload, Memory, Storage, Write, WriteId};
 use quorate_raft::wire::Payload;
@@ -123,11 +124,11 @@ impl ScriptRunner {
             "propose" => {
                 self.asked += 1;
                 let command = Bytes::copy_from_slice(rest[1].as_bytes());
-                self.input(node(), Input::Propose { id: ProposalId(self.asked), command });
+                self.input(node(), Input::Propose { id: ProposalId(self.asked), command: command.into() });
             }
             "read" => {
                 self.asked += 1;
-                self.input(node(), Input::Read { id: ReadId(self.asked) });
+                self.input(node(), Input::Read { id: ReadId(self.asked), level: ReadLevel::Linearizable });
             }
             "crash" => {
                 let node = self.nodes.get_mut(&node()).expect("a node");
@@ -216,7 +217,7 @@ impl ScriptRunner {
             if !self.hides(&message) {
                 let _ = writeln!(self.log, "n{from} -> n{to}: {}", describe(&message));
             }
-            self.input(to, EngineInput::Received { from, envelope: message });
+            self.input(to, Input::Received { from, envelope: message });
         } else {
             let _ = writeln!(self.log, "n{from} -> n{to} is down: {}", describe(&message));
         }
@@ -256,9 +257,9 @@ impl ScriptRunner {
         }
     }
 
-    fn input(&mut self, id: NodeId, input: impl Into<EngineInput>) {
+    fn input(&mut self, id: NodeId, input: Input) {
         if let Some(raft) = self.nodes.get_mut(&id).and_then(|node| node.raft.as_mut()) {
-            raft.handle(self.now, input.into());
+            raft.handle(self.now, input);
         }
         self.drain(id);
     }
@@ -267,25 +268,24 @@ impl ScriptRunner {
         let poll = |cluster: &mut Self| cluster.nodes.get_mut(&id)?.raft.as_mut()?.poll();
         while let Some(output) = poll(self) {
             match output {
-                EngineOutput::Send { to, envelope } => self.send(id, to, envelope),
-                EngineOutput::Raft(output) => {
-                    if let Some(answer) = self.output(id, output) {
-                        self.input(id, answer);
-                    }
-                }
-                EngineOutput::Snapshot(task) => {
+                Output::Send { to, envelope } => self.send(id, to, envelope),
+                Output::Snapshot(task) => {
                     let Node { snapshots, storage, .. } = self.nodes.get_mut(&id).expect("a node");
                     let done = snapshots.as_ref().expect("the node runs").run(task, storage);
                     if let Some(answer) = done.expect("a memory is read") {
                         self.input(id, answer);
                     }
                 }
-                other => panic!("n{id} has an output that no script expects: {other:?}"),
+                output => {
+                    if let Some(answer) = self.output(id, output) {
+                        self.input(id, answer);
+                    }
+                }
             }
         }
         while let Some((from, to, envelope)) = self.control.pop_front() {
             if !self.is_cut(from, to) {
-                self.input(to, EngineInput::Received { from, envelope });
+                self.input(to, Input::Received { from, envelope });
             }
         }
     }
@@ -317,9 +317,6 @@ impl ScriptRunner {
                 say(format!("loads {}..{}", request.from, request.to));
                 return Some(Input::Loaded { request, entries: entries.expect("a memory is read") });
             }
-            Output::LoadSnapshot { .. } => {
-                unreachable!("an engine with a state machine sends a task instead")
-            }
             Output::Apply(batch) => {
                 for committed in &batch {
                     say(apply(&mut node.machine, committed));
@@ -336,12 +333,13 @@ impl ScriptRunner {
             Output::TakeSnapshot { last } => {
                 let data = Bytes::from(node.machine.clone());
                 say(format!("takes a snapshot of {:?} as of {last}", text(&data)));
-                return Some(Input::SnapshotTaken { last, data });
+                return Some(snapshot_taken(last, data));
             }
             Output::ProposalFailed { id, error } => say(format!("fails proposal #{}: {error}", id.0)),
             Output::ReadReady { id } => say(format!("answers read #{} with {:?}", id.0, text(&node.machine))),
             Output::ReadFailed { id, error } => say(format!("fails read #{}: {error}", id.0)),
             Output::Event(event) => say(tell(&event)),
+            other => panic!("n{id} has an output that no script expects: {other:?}"),
         }
         None
     }

@@ -1,26 +1,15 @@
 //! A host's state machine task.
 
-use std::time::{Duration, SystemTime};
-
 use quorate_core::Time;
-use quorate_raft::engine::{Applier, ApplyError, Committed, EngineInput, Input, ReadId, SnapshotView};
-use quorate_raft::storage::{EntryId, EntryPayload, Index, SnapshotMeta};
-use quorate_raft::{ApplyContext, ProposeError, StateMachine};
+use quorate_raft::ProposeError;
+use quorate_raft::engine::{ApplyError, Committed, Input, ReadId, SnapshotView};
+use quorate_raft::storage::{EntryId, EntryPayload, SnapshotMeta};
 use quorate_sim::Violation;
 
 use super::{Host, Task};
-use crate::raft::disk::{Job, Opened};
-use crate::raft::machine::{Machine, Registers};
-use crate::raft::programs::Command;
+use crate::raft::disk::Job;
+use crate::raft::machine::Machine;
 use crate::raft::{Answer, OperationId, Seen};
-
-/// How a host drives its state machine.
-pub(super) enum Application {
-    /// Directly.
-    Plain(Registers),
-    /// Through the `Applier`, as `Node` does.
-    Attached(Box<Applier<Registers>>),
-}
 
 pub(super) enum Apply {
     Batch(Vec<Committed>),
@@ -28,35 +17,8 @@ pub(super) enum Apply {
     Snapshot(EntryId),
     Sync,
     Digest,
+    TryMigration,
     Read(ReadId),
-}
-
-impl Application {
-    pub(super) fn registers(&self) -> &Registers {
-        match self {
-            Self::Plain(registers) => registers,
-            Self::Attached(applier) => applier.machine(),
-        }
-    }
-
-    fn apply(
-        &mut self,
-        batch: Vec<Committed>,
-    ) -> Result<Vec<Result<Option<Index>, ProposeError>>, ApplyError> {
-        let registers = match self {
-            Self::Attached(applier) => return applier.apply(batch),
-            Self::Plain(registers) => registers,
-        };
-        let command = |entry: Committed| match entry.payload {
-            EntryPayload::Command(command) => Some((
-                Command(command),
-                ApplyContext::new(entry.id.index, SystemTime::UNIX_EPOCH, Duration::ZERO),
-            )),
-            _ => None,
-        };
-        let (commands, contexts): (_, Vec<_>) = batch.into_iter().filter_map(command).unzip();
-        Ok(registers.apply_with(commands, &contexts).into_iter().map(|index| Ok(Some(index))).collect())
-    }
 }
 
 impl Host {
@@ -67,32 +29,25 @@ impl Host {
             Apply::Snapshot(last) if last != self.machine.last => {
                 return Err(self.misdriven(format!("was asked for a snapshot of {last}")));
             }
-            Apply::Snapshot(last) => match &mut self.application {
-                Application::Plain(registers) => {
-                    let data = registers.snapshot();
-                    self.input(now, Input::SnapshotTaken { last, data });
-                }
-                Application::Attached(applier) => {
-                    let view = applier.view().map_err(|error| self.misdriven(error))?;
-                    let delay = self.rng.duration(self.options.sync_delay.clone()) * 3;
-                    self.later(delay, Task::WriteSnapshot(Box::new(view)));
-                }
-            },
+            Apply::Snapshot(_) => {
+                let view = self.application.view().map_err(|error| self.misdriven(error))?;
+                let delay = self.rng.duration(self.options.sync_delay.clone()) * 3;
+                self.later(delay, Task::WriteSnapshot(Box::new(view)));
+            }
             Apply::Sync => {
-                let Application::Attached(applier) = &mut self.application else {
-                    return Err(self.misdriven("was asked to sync"));
-                };
-                let synced = applier.sync().map_err(|error| self.misdriven(error))?;
+                let synced = self.application.sync().map_err(|error| self.misdriven(error))?;
                 self.count("databases synced for compaction");
                 self.input(now, synced);
             }
             Apply::Digest => {
-                let Application::Attached(applier) = &mut self.application else {
-                    return Err(self.misdriven("was asked for a digest"));
-                };
-                let digest = applier.digest().map_err(|error| self.misdriven(error))?;
+                let digest = self.application.digest().map_err(|error| self.misdriven(error))?;
                 self.count("digests computed");
                 self.input(now, digest);
+            }
+            Apply::TryMigration => {
+                let tried = self.application.try_migration().map_err(|error| self.misdriven(error))?;
+                self.count("migrations tried");
+                self.input(now, tried);
             }
             Apply::Read(id) => {
                 let operation = OperationId(id.0);
@@ -113,7 +68,7 @@ impl Host {
             results => results.map_err(|error| self.misdriven(error))?.into_iter(),
         };
         self.check_versions()?;
-        let registers = self.application.registers();
+        let registers = self.application.machine();
         let executions = std::mem::take(&mut registers.shared.lock().executions);
         let mut history = std::mem::replace(&mut self.machine.state, registers.state).history;
         let mut executions = executions.into_iter().peekable();
@@ -158,7 +113,7 @@ impl Host {
 
     /// Checks that a batch used only the application version that all members have.
     fn check_versions(&mut self) -> Result<(), Violation> {
-        let registers = self.application.registers();
+        let registers = self.application.machine();
         let (version, observed) = (registers.state.version, registers.shared.lock());
         let problem = match observed.wrong_version.clone() {
             None if version > self.options.version_max() => {
@@ -177,26 +132,19 @@ impl Host {
     fn restore(&mut self, now: Time, meta: &SnapshotMeta) -> Result<(), Violation> {
         let interrupts =
             self.options.features.is_on_disk(self.id) && self.may_stop() && self.rng.chance(200_000);
-        self.application.registers().shared.lock().interrupts_restore = interrupts;
+        self.application.machine().shared.lock().interrupts_restore = interrupts;
         let chances = self.arm_disk_faults();
-        let restored = match (self.disk.opened.pop_front(), &mut self.application) {
-            (Some(Opened::Whole(Some(snapshot))), Application::Plain(registers)) => registers
-                .restore(snapshot.data)
-                .map(|()| snapshot.meta.last)
-                .map_err(|error| error.to_string()),
-            (Some(Opened::Stream(reader)), Application::Attached(applier)) => {
-                match applier.restore(*reader) {
-                    Ok(()) => Ok(applier.applied()),
-                    Err(error @ ApplyError::Storage(_)) => return self.storage_failed(chances, &error),
-                    Err(_) if interrupts => {
-                        self.count("database restores interrupted");
-                        self.stop();
-                        return Ok(());
-                    }
-                    Err(error) => Err(error.to_string()),
-                }
+        let reader =
+            self.disk.opened.pop_front().ok_or_else(|| self.misdriven("has no snapshot to restore"))?;
+        let restored = match self.application.restore(reader) {
+            Ok(()) => Ok(self.application.applied()),
+            Err(error @ ApplyError::Storage(_)) => return self.storage_failed(chances, &error),
+            Err(_) if interrupts => {
+                self.count("database restores interrupted");
+                self.stop();
+                return Ok(());
             }
-            _ => Err("no snapshot".to_owned()),
+            Err(error) => Err(error),
         };
         let last =
             restored.map_err(|error| self.misdriven(format!("cannot restore {}: {error}", meta.last)))?;
@@ -210,16 +158,14 @@ impl Host {
 
     /// Notes that the state machine has jumped to this entry.
     pub(super) fn restored(&mut self, last: EntryId) {
-        self.machine = Machine { last, state: self.application.registers().state };
+        self.machine = Machine { last, state: self.application.machine().state };
         self.seen.push(Seen::Restored { last, history: self.machine.state.history });
     }
 
     /// Serializes a view, beside the storage's and the state machine's tasks.
     pub(super) fn write_snapshot(&mut self, now: Time, view: SnapshotView) -> Result<(), Violation> {
         let chances = self.arm_disk_faults();
-        let written: Option<Result<EngineInput, _>> =
-            self.disk.snapshots.as_ref().map(|files| files.write(view));
-        match written.ok_or_else(|| self.misdriven("is not attached"))? {
+        match self.disk.snapshots.write(view) {
             Ok(taken) => self.input(now, taken),
             Err(error) => return self.storage_failed(chances, &error),
         }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_core::Time;
-use quorate_raft::engine::{EncodedCommand, EngineInput, Input, Proposal, ProposalId, ReadId, ReadLevel};
+use quorate_raft::engine::{EncodedCommand, Input, Proposal, ProposalId, ReadId, ReadLevel};
 
 use super::Host;
 use super::apply::Apply;
@@ -14,13 +14,13 @@ impl Host {
     pub(super) fn propose(&mut self, now: Time, operation: OperationId) {
         self.seen.push(Seen::Invoked { operation, call: Invocation::Write });
         let command = operation.command(&mut self.rng, self.options.command_padding);
-        let version = self.rng.range(0..u64::from(self.application.registers().version) + 1) as u32;
-        let is_stamped = self.options.features.stamps && self.disk.snapshots.is_some();
+        let version = self.rng.range(0..u64::from(self.application.machine().version) + 1) as u32;
+        let is_stamped = self.options.features.stamps;
         let proposal = if is_stamped { Proposal::Stamped } else { Proposal::Command };
         self.submit(now, operation, Command::new(&command, version), proposal);
     }
 
-    /// Encodes a command as `Node` does, if the host drives its engine that way.
+    /// Encodes a command as `Node` does.
     fn submit(
         &mut self,
         now: Time,
@@ -29,11 +29,8 @@ impl Host {
         wrap: impl Fn(Bytes) -> Proposal,
     ) {
         let id = ProposalId(operation.0);
-        if self.disk.snapshots.is_none() {
-            return self.input(now, Input::Propose { id, command: wrap(command.0).encode() });
-        }
         let command = EncodedCommand::new::<Registers>(&command, &self.status()).expect("a command encodes");
-        self.input(now, EngineInput::Propose { id, command: command.wrap(wrap) });
+        self.input(now, Input::Propose { id, command: command.wrap(wrap) });
     }
 
     pub(super) fn attempt(&mut self, now: Time, operation: OperationId, request: Request) {
@@ -55,7 +52,7 @@ impl Host {
             }
             Request::Close(session) => Proposal::CloseSession(session),
         };
-        self.input(now, Input::Propose { id: ProposalId(operation.0), command: proposal.encode() });
+        self.input(now, Input::Propose { id: ProposalId(operation.0), command: proposal.into() });
     }
 
     pub(super) fn read(&mut self, now: Time, operation: OperationId, level: Level) {
@@ -65,12 +62,12 @@ impl Host {
         }
         let id = ReadId(operation.0);
         let level = match level {
-            Level::Linearizable => return self.input(now, Input::Read { id }),
+            Level::Linearizable => ReadLevel::Linearizable,
             Level::Local => return self.applier.push_back(Apply::Read(id)),
             Level::Lease => ReadLevel::Lease,
             Level::Sequential { token, .. } | Level::Foreign(token) => ReadLevel::Sequential(token),
         };
-        self.input(now, EngineInput::Read { id, level });
+        self.input(now, Input::Read { id, level });
     }
 
     pub(super) fn answer(&mut self, operation: OperationId, answer: Answer) {

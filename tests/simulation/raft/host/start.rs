@@ -4,14 +4,15 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use quorate_core::{BootId, Time};
+use quorate_raft::config::Draws;
 use quorate_raft::engine::{Applier, Engine};
-use quorate_raft::error::Misconfiguration;
+use quorate_raft::error::{Misconfiguration, StartError};
 use quorate_raft::storage::Storage;
 use quorate_sim::Violation;
 use quorate_sim::node::Start;
 use quorate_sim::traces::Trace;
 
-use super::{Application, Directory, Disk, Host, Machine, Options, Recovery, Shadow, Transfers, Uplink};
+use super::{Directory, Disk, Host, Machine, Options, Recovery, Shadow, Transfers, Uplink};
 use crate::raft::Medium;
 use crate::raft::machine::Registers;
 use crate::raft::programs::Program;
@@ -38,7 +39,7 @@ impl Host {
             (None, Some(Self { disk: Disk { medium, ledger, .. }, application, .. }))
                 if was_wiped || !wiped =>
             {
-                database = application.registers().shared.crash(&mut rng);
+                database = application.machine().shared.crash(&mut rng);
                 let rots = may_lose_disk && options.may_rot(id) && rng.chance(options.faults.disks.rot);
                 (medium.crash(options, rots, &mut rng), Some(ledger))
             }
@@ -67,8 +68,6 @@ impl Host {
         drop(deployment);
         let mut program = options.program(id);
         let (store, seed) = (recovered.store, rng.next_u64());
-        let mut raft = Engine::new(config, recovered, boot, seed, now)
-            .map_err(|error| Violation::new("the options are valid", error.to_string()))?;
         let registers = |program: Program| {
             Registers::new(
                 options.padding(),
@@ -77,28 +76,25 @@ impl Host {
                 database.clone(),
             )
         };
-        let (application, snapshots, resumed) = if options.features.attached {
-            let refused =
-                |error: String| Violation::new("a database fits its log", format!("n{id}: {error}"));
-            let (applier, snapshots) = loop {
-                let mut applier =
-                    Applier::new(registers(program)).map_err(|error| refused(error.to_string()))?;
-                match raft.attach(&mut applier, &medium.storage) {
-                    Err(Misconfiguration::ApplicationTooOld { .. }) if program < Program::LATEST => {
-                        program = Program::LATEST;
-                        options.deployment.borrow_mut().programs.insert(id, program);
-                    }
-                    attached => break (applier, attached.map_err(|error| refused(error.to_string()))?),
+        let refused = |error: String| Violation::new("a node starts", format!("n{id}: {error}"));
+        let (application, (raft, snapshots)) = loop {
+            let mut applier = Applier::new(registers(program)).map_err(|error| refused(error.to_string()))?;
+            let draws = Draws { boot, seed };
+            match Engine::new(config.clone(), recovered.clone(), &medium.storage, &mut applier, draws, now) {
+                Err(StartError::Misconfigured(Misconfiguration::ApplicationTooOld { .. }))
+                    if program < Program::LATEST =>
+                {
+                    program = Program::LATEST;
+                    options.deployment.borrow_mut().programs.insert(id, program);
                 }
-            };
-            let mut deployment = options.deployment.borrow_mut();
-            let run = deployment.versions_run.entry(id).or_default();
-            *run = program.version().max(*run);
-            let resumed = Some(applier.applied()).filter(|applied| applied.index > 0);
-            (Application::Attached(Box::new(applier)), Some(snapshots), resumed)
-        } else {
-            (Application::Plain(registers(Program::default())), None, None)
+                started => break (Box::new(applier), started.map_err(|error| refused(error.to_string()))?),
+            }
         };
+        let mut deployment = options.deployment.borrow_mut();
+        let run = deployment.versions_run.entry(id).or_default();
+        *run = program.version().max(*run);
+        drop(deployment);
+        let resumed = Some(application.applied()).filter(|applied| applied.index > 0);
         let mut host = Self {
             id,
             raft,

@@ -28,8 +28,7 @@ impl Host {
         let Payload::Snapshot { total, offset, data, .. } = payload else { return false };
         let features = &self.options.features;
         self.transfers.bytes += data.len() as u64;
-        self.transfers.is_streamed =
-            self.disk.snapshots.is_some() && features.part_bytes.is_some_and(|part| *total > part as u64);
+        self.transfers.is_streamed = features.part_bytes.is_some_and(|part| *total > part as u64);
         // About once in a transfer.
         let crashes = features.crashes_in_transfers
             && *offset > 0

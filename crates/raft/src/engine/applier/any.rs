@@ -16,7 +16,7 @@ use super::{Answers, Committed, Slot};
 use super::{ApplyError, SnapshotView, framing};
 use crate::engine::tasks::{Completion, SnapshotDone};
 use crate::engine::verification::digest_tag;
-use crate::engine::{EngineInput, SnapshotReader};
+use crate::engine::{Input, SnapshotReader};
 use crate::storage::SnapshotFiles;
 use crate::types::entry::EntryId;
 use crate::types::state_machine::{Checkpoint, Flush, RestoreError};
@@ -31,12 +31,12 @@ pub(crate) struct AnyApplier<M: ?Sized = dyn AnyMachine> {
 /// A flush of the database, and the input that tells the engine once that has finished.
 pub(crate) struct Flushing {
     pub(crate) flush: Flush,
-    report: EngineInput,
+    report: Input,
 }
 
 impl Flushing {
     /// Blocks until the database is durable.
-    pub(crate) fn wait(self) -> Result<EngineInput, ApplyError> {
+    pub(crate) fn wait(self) -> Result<Input, ApplyError> {
         self.flush.wait().map_err(ApplyError::database)?;
         Ok(self.report)
     }
@@ -59,10 +59,6 @@ impl AnyApplier {
         self.state.facts.is_on_disk
     }
 
-    pub(crate) fn uses_time(&self) -> bool {
-        self.machine.uses_time()
-    }
-
     pub(crate) fn keep_files_in(&mut self, files: Option<Arc<dyn SnapshotFiles>>) {
         self.state.poison = Poison::load(files.clone());
         let stores_each_checkpoint = self.is_on_disk() && !self.machine.buffers_commits();
@@ -82,18 +78,18 @@ impl AnyApplier {
     pub(crate) fn start_flush(&mut self) -> Result<Flushing, ApplyError> {
         let flush = self.state.start_flush(&mut self.machine)?;
         let synced = Completion::Synced { last: self.applied(), size_bytes: self.size_bytes() };
-        Ok(Flushing { flush, report: EngineInput::Snapshot(SnapshotDone(synced)) })
+        Ok(Flushing { flush, report: Input::Snapshot(SnapshotDone(synced)) })
     }
 
     pub(crate) fn commit_durably(&mut self) -> Result<(), ApplyError> {
         self.state.commit(&mut self.machine, true)
     }
 
-    pub(crate) fn digest(&mut self) -> Result<EngineInput, ApplyError> {
+    pub(crate) fn digest(&mut self) -> Result<Input, ApplyError> {
         let digest = self.machine.digest().map_err(ApplyError::database)?;
         let tag = digest_tag(self.state.facts.application_version, self.state.facts.type_layout);
         let tagged = digest.map(|digest| (tag, digest));
-        Ok(EngineInput::Snapshot(SnapshotDone(Completion::Digest(self.applied().index, tagged))))
+        Ok(Input::Snapshot(SnapshotDone(Completion::Digest(self.applied().index, tagged))))
     }
 
     pub(crate) fn view(&mut self) -> Result<SnapshotView, ApplyError> {

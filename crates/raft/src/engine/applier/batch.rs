@@ -7,7 +7,7 @@ use quorate_core::schema::Dropped;
 use super::machine::Machine;
 use super::replicated::{ApplyState, RequestId, Step};
 use super::{Answer, ApplyError};
-use crate::engine::io::Committed;
+use crate::engine::interface::Committed;
 use crate::types::entry::{EntryId, EntryPayload};
 use crate::types::error::ProposeError;
 use crate::types::session_id::SessionId;

@@ -28,7 +28,6 @@ use crate::types::state_machine::{
 /// database do nothing.
 pub(crate) trait AnyMachine: Send + Sync {
     fn facts(&mut self) -> Facts;
-    fn uses_time(&self) -> bool;
     fn digest(&mut self) -> io::Result<Option<u64>>;
     /// The state at this moment.
     fn snapshot(&mut self) -> io::Result<SnapshotWriter>;
@@ -61,7 +60,6 @@ pub(crate) trait AnyMachine: Send + Sync {
         slots: Vec<Option<Slot>>,
     ) -> Result<Answers, ApplyError>;
     /// The methods that the trial of a migration needs, which bypass the interceptor.
-    #[cfg(feature = "driver")]
     fn as_trial(&mut self) -> &mut dyn Trial;
     /// Whether the next apply or read may wait for a disk.
     #[cfg(feature = "driver")]
@@ -79,7 +77,6 @@ pub(crate) trait AnyMachine: Send + Sync {
 }
 
 /// The methods of [`StateMachine`] with which a migration is tried and undone.
-#[cfg(feature = "driver")]
 pub(crate) trait Trial {
     fn try_migrate(
         &self,
@@ -94,6 +91,7 @@ pub(crate) trait Trial {
 /// What a state machine declares once, at the start.
 pub(crate) struct Facts {
     pub(crate) is_on_disk: bool,
+    pub(crate) uses_time: bool,
     #[cfg(feature = "driver")]
     pub(crate) has_response_codec: bool,
     pub(crate) application_version: u32,
@@ -135,15 +133,12 @@ impl<S: StateMachine> AnyMachine for Machine<S> {
             is_on_disk: self.inner.as_disk().is_some(),
             #[cfg(feature = "driver")]
             has_response_codec: self.codec.is_some(),
+            uses_time: self.inner.uses_time(),
             application_version,
             type_layout: self.inner.type_layout(),
             schema,
             is_bincode: S::Command::IS_BINCODE,
         }
-    }
-
-    fn uses_time(&self) -> bool {
-        self.inner.uses_time()
     }
 
     fn digest(&mut self) -> io::Result<Option<u64>> {
@@ -243,7 +238,6 @@ impl<S: StateMachine> AnyMachine for Machine<S> {
         Ok(Slot::fill::<S::Command, S::Response>(slots, answers))
     }
 
-    #[cfg(feature = "driver")]
     fn as_trial(&mut self) -> &mut dyn Trial {
         self
     }
@@ -295,7 +289,6 @@ impl<S: StateMachine> AnyMachine for Machine<S> {
     }
 }
 
-#[cfg(feature = "driver")]
 impl<S: StateMachine> Trial for Machine<S> {
     fn try_migrate(
         &self,

@@ -2,7 +2,6 @@
 
 use std::ops::RangeInclusive;
 
-#[cfg(feature = "driver")]
 use super::AnyApplier;
 use super::machine::AnyMachine;
 use super::poison::caught;
@@ -27,9 +26,9 @@ impl ApplyState {
     }
 }
 
-#[cfg(feature = "driver")]
 impl AnyApplier {
     /// The application version to which the state has been migrated.
+    #[cfg(feature = "driver")]
     #[inline]
     pub(crate) fn state_version(&self) -> u32 {
         self.state.checkpoint.ledger.application.unwrap_or(0)
@@ -60,6 +59,7 @@ impl AnyApplier {
     }
 
     /// Takes a backup's state through all that an upgrade does with it. It fails if any field is dropped.
+    #[cfg(feature = "driver")]
     pub(crate) fn rehearse_upgrade(&mut self, index: Index, mut backup: &[u8]) -> Result<(), ApplyError> {
         self.read(&mut backup, true, None)?;
         if let Some(dropped) = self.state.drops.take().filter(|dropped| !dropped.is_empty()) {

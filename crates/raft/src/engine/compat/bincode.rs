@@ -23,6 +23,10 @@ pub(crate) struct Conversion {
 }
 
 impl Conversion {
+    pub(crate) fn new(is_bincode: Option<fn(&[u8]) -> bool>) -> Self {
+        Self { is_bincode, ..Self::default() }
+    }
+
     pub(crate) fn note(&mut self, entries: &[Committed]) {
         let Some(is_bincode) = self.is_bincode else { return };
         let holds_bincode = |entry: &&Committed| match &entry.payload {

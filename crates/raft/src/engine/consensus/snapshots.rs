@@ -16,7 +16,7 @@ use super::replication::Chunk;
 use super::{Hooks, State};
 use crate::engine::interface::CALLS_MAX;
 use crate::engine::tasks::{Download, Task};
-use crate::engine::{Committed, EngineOutput, Event, Output};
+use crate::engine::{Committed, Event, Output};
 use crate::types::entry::{EntryId, Index};
 use crate::types::error::AdminError;
 use crate::types::message::{Payload, SnapshotProgress};
@@ -90,10 +90,9 @@ impl Snapshotting {
     pub(crate) fn failed(&mut self, state: &mut State, reason: String) {
         self.abort();
         for (id, _) in self.requests.drain(..) {
-            state.outbox.push(EngineOutput::AdminDone {
-                id,
-                result: Err(AdminError::SnapshotFailed(reason.clone())),
-            });
+            state
+                .outbox
+                .push(Output::AdminDone { id, result: Err(AdminError::SnapshotFailed(reason.clone())) });
         }
         state.event(Event::SnapshotFailed { reason });
     }
@@ -110,7 +109,7 @@ impl Snapshotting {
     /// An operator asks for a snapshot of all that is committed.
     pub(crate) fn request(&mut self, state: &mut State, id: u64) {
         if self.requests.len() >= CALLS_MAX {
-            return state.outbox.push(EngineOutput::AdminDone { id, result: Err(AdminError::Overloaded) });
+            return state.outbox.push(Output::AdminDone { id, result: Err(AdminError::Overloaded) });
         }
         self.requests.push((id, state.log.commit()));
     }
@@ -142,7 +141,7 @@ impl Snapshotting {
                 return;
             }
             self.requests.remove(0);
-            state.outbox.push_after_sync(EngineOutput::AdminDone { id, result: Ok(hooks.members(state)) });
+            state.outbox.push_after_sync(Output::AdminDone { id, result: Ok(hooks.members(state)) });
         }
     }
 
@@ -180,7 +179,7 @@ impl Snapshotting {
         self.compaction.installed(bytes);
         state.outbox.withdraw_restores();
         // The state machine and the leader both rely on the snapshot, so both wait until it is durable.
-        state.outbox.push_after_sync(Output::Restore(meta).into());
+        state.outbox.push_after_sync(Output::Restore(meta));
         sweep_files(state);
         state.send_after_sync(from, Payload::SnapshotReply { last, progress: SnapshotProgress::Installed });
         last

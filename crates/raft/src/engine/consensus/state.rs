@@ -19,11 +19,11 @@ use self::log::LogView;
 pub(crate) use self::messages::Flags;
 use self::outbox::Outbox;
 use super::replication::Leadership;
-use crate::engine::{EngineOutput, Event, Output, RoleKind};
-use crate::storage::{HardState, Recovered, Snapshot, SnapshotMeta, WriteId};
+use crate::engine::{Event, Output, RoleKind};
+use crate::storage::{HardState, Recovered, Snapshot, SnapshotMeta, StorageError, WriteId};
 use crate::types::config::Config;
 use crate::types::entry::{Entry, EntryId, EntryPayload, Index, Term};
-use crate::types::error::{ConfigError, Misconfiguration};
+use crate::types::error::Misconfiguration;
 use crate::types::identity::Identity;
 use crate::types::membership::Configuration;
 
@@ -71,20 +71,15 @@ pub(crate) enum Role {
     Leader(Leadership),
 }
 
-/// How the driver stores snapshots and the state machine. The default is a driver that has attached no
-/// applier.
-#[derive(Clone, Copy, Debug, Default)]
+/// How the driver stores snapshots and the state machine.
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Driver {
-    /// Whether the driver carries out [`EngineOutput::Snapshot`].
-    pub(crate) runs_snapshot_tasks: bool,
     /// Whether a snapshot can be stored in parts, outside the log.
     pub(crate) has_snapshot_files: bool,
     /// Whether the state machine is a database on disk.
     pub(crate) is_on_disk: bool,
     /// The size that a state machine on disk reported at its last flush.
     pub(crate) database_bytes: Option<u64>,
-    /// Whether an entry leaves the cache once it is applied and, on a leader, replicated to all peers.
-    pub(crate) releases_entries: bool,
 }
 
 impl State {
@@ -92,10 +87,11 @@ impl State {
     pub(crate) fn new(
         config: Config,
         mut recovered: Recovered,
+        driver: Driver,
         boot: BootId,
         seed: u64,
         now: Time,
-    ) -> Result<Self, ConfigError> {
+    ) -> Result<Self, StorageError> {
         let snapshot = recovered.snapshot.take().unwrap_or_default();
         let disk = recovered.store;
         let hard = std::mem::take(&mut recovered.hard_state);
@@ -111,7 +107,7 @@ impl State {
         }
         Ok(Self {
             boot,
-            driver: Driver::default(),
+            driver,
             started: now,
             now,
             rng: Rng::from_seed(seed),
@@ -398,7 +394,7 @@ impl State {
     /// Stops the node. The engine handles no further input.
     pub(crate) fn stop(&mut self, reason: Misconfiguration) {
         self.stopped = true;
-        self.outbox.push(EngineOutput::Stop(reason));
+        self.outbox.push(Output::Stop(reason));
     }
 
     /// Stops the node, and keeps a supervisor from restarting it on this state.

@@ -1,11 +1,10 @@
-//! A `Node` tries its migration before it declares a newer application version, because the commit cannot be
+//! A node tries its migration before it declares a newer application version, because the commit cannot be
 //! undone.
 
 use super::Versions;
-use crate::engine::Event;
 use crate::engine::consensus::State;
 use crate::engine::repair::Repairs;
-use crate::engine::tasks::Task;
+use crate::engine::{Event, Output};
 use crate::types::entry::Index;
 use crate::types::membership::Configuration;
 
@@ -21,13 +20,6 @@ pub(super) enum Trial {
 }
 
 impl Versions {
-    /// Turns trials on.
-    #[cfg(feature = "driver")]
-    pub(crate) fn try_migrations(&mut self, state: &State) {
-        self.tries_migrations = true;
-        self.repeat_trial(state);
-    }
-
     #[inline]
     pub(crate) fn is_trial_pending(&self) -> bool {
         matches!(self.trial, Trial::Due(_) | Trial::Running)
@@ -39,12 +31,12 @@ impl Versions {
 
     /// Whether this program's version is newer than the cluster's.
     fn is_upgrading(&self, state: &State) -> bool {
-        self.application_version > Some(state.configuration().application_version())
+        self.application_version > state.configuration().application_version()
     }
 
     /// Schedules another trial, because the state may have changed since the last one.
     pub(crate) fn repeat_trial(&mut self, state: &State) {
-        if self.tries_migrations && self.is_upgrading(state) && !self.is_trial_pending() {
+        if self.is_upgrading(state) && !self.is_trial_pending() {
             self.trial = Trial::Due(None);
         }
     }
@@ -52,8 +44,7 @@ impl Versions {
     /// On a leader: whether it may commit this configuration. Otherwise it first repeats a trial that has
     /// become stale.
     pub(crate) fn may_commit(&mut self, state: &State, raised: &Configuration) -> bool {
-        let is_stale = self.tries_migrations
-            && raised.application_version() > state.configuration().application_version()
+        let is_stale = raised.application_version() > state.configuration().application_version()
             && state.now.since(self.tried_at) > state.config.election_timeout_max;
         if is_stale {
             self.repeat_trial(state);
@@ -72,7 +63,7 @@ impl Versions {
                 Trial::Due(Some(state.log.commit()))
             }
             (Trial::Due(index), Some(applied)) if index.is_none_or(|index| index <= applied) => {
-                state.outbox.push(Task::TryMigration);
+                state.outbox.push(Output::TryMigration);
                 Trial::Running
             }
             (trial, _) => trial,
@@ -89,7 +80,7 @@ impl Versions {
             }
             Err(reason) => {
                 self.trial = Trial::Failed;
-                let version = self.application_version.unwrap_or(0);
+                let version = self.application_version;
                 state.event(Event::MigrationFailed { version, reason });
             }
         }

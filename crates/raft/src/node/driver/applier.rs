@@ -27,9 +27,7 @@ use super::watchdog::{Reservation, Watchdog};
 use super::work::{Job, Quota, Replies};
 use super::{Findings, RaftHost, queue};
 use crate::engine::status::Availability;
-use crate::engine::{
-    Answers, AnyApplier, ApplyError, Committed, EngineInput, Event, Input, Snapshots, Status,
-};
+use crate::engine::{Answers, AnyApplier, ApplyError, Committed, Event, Input, Snapshots, Status};
 use crate::node::feed::buffer::{self, Buffer, Emitted};
 use crate::node::logging::{Origin, log};
 use crate::node::stop::{Stop, StopReason, guarded, panicked};
@@ -56,7 +54,7 @@ pub(super) struct Worker {
     /// The snapshots and backups that are being serialized, and the flushes that are awaited.
     pub(super) writers: JoinSet<()>,
     /// Gets the report of the flush in progress.
-    pub(super) flushed: Option<oneshot::Receiver<EngineInput>>,
+    pub(super) flushed: Option<oneshot::Receiver<Input>>,
     /// Whether applies run on the blocking pool even if they wait for no disk.
     pub(super) on_thread: bool,
     /// Whether all work stays on this task, as a simulation needs.
@@ -214,12 +212,12 @@ impl Worker {
         self.quota.release(replies.iter().flatten());
         answer(replies, answers)?;
         self.feed.publish(events, applied);
-        self.inbox.complete(Input::Applied(applied).into());
+        self.inbox.complete(Input::Applied(applied));
         Ok(())
     }
 
     /// The report of a flush that has finished. A flush that fails reports that itself.
-    fn poll_flushed(&mut self, cx: &mut Context<'_>) -> Option<EngineInput> {
+    fn poll_flushed(&mut self, cx: &mut Context<'_>) -> Option<Input> {
         let Poll::Ready(report) = Pin::new(self.flushed.as_mut()?).poll(cx) else { return None };
         self.flushed = None;
         report.ok()

@@ -14,7 +14,7 @@ use super::RaftHost;
 use super::monitor::Monitor;
 use crate::engine::io::{Input, LoadRequest};
 use crate::engine::tasks::HealStep;
-use crate::engine::{ApplyError, EngineInput, SnapshotReader, SnapshotTask, Snapshots};
+use crate::engine::{ApplyError, Input, SnapshotReader, SnapshotTask, Snapshots};
 use crate::node::links::Links;
 use crate::node::stop::StopReason;
 use crate::storage::{Damage, Maintenance, SnapshotMeta, Storage, StorageError, Write, WriteId};
@@ -79,7 +79,7 @@ impl Disk {
         }
     }
 
-    fn run_job(&mut self, job: DiskJob, is_staged: bool) -> Result<Option<EngineInput>, StorageError> {
+    fn run_job(&mut self, job: DiskJob, is_staged: bool) -> Result<Option<Input>, StorageError> {
         let storage = self.storage.as_mut();
         match job {
             DiskJob::Heal(HealStep::Suspend) => self.suspend(),
@@ -121,7 +121,7 @@ impl Disk {
             }
             DiskJob::Load(request) => {
                 let entries = storage.entries(request.from, request.to, request.max_bytes)?;
-                return Ok(Some(Input::Loaded { request, entries }.into()));
+                return Ok(Some(Input::Loaded { request, entries }));
             }
             DiskJob::Snapshot(task) => return self.snapshots.run(task, storage),
             DiskJob::Restore(meta, reply) => drop(reply.send(self.snapshots.open(meta, storage))),
@@ -137,7 +137,7 @@ impl Disk {
     }
 
     /// Corruption does not stop a node whose log heals.
-    fn suspend_if_healable(&mut self, error: StorageError) -> Result<Option<EngineInput>, StorageError> {
+    fn suspend_if_healable(&mut self, error: StorageError) -> Result<Option<Input>, StorageError> {
         let cause = match error.corrupt_data() {
             Some(cause) if self.healer.is_some() => cause.to_owned(),
             _ => return Err(error),
@@ -152,7 +152,7 @@ impl quorate_driver::Storage<RaftHost> for Disk {
     fn run(
         &mut self,
         jobs: impl Iterator<Item = DiskJob>,
-        mut complete: impl FnMut(EngineInput),
+        mut complete: impl FnMut(Input),
     ) -> Result<(), StopReason> {
         for job in merged(jobs) {
             if let Some(input) = self.run_job(job, false).or_else(|error| self.suspend_if_healable(error))? {
@@ -160,7 +160,7 @@ impl quorate_driver::Storage<RaftHost> for Disk {
             }
         }
         if let Some(newest) = self.unsynced.take() {
-            let synced = self.storage.sync().map(|()| Some(Input::Persisted(newest).into()));
+            let synced = self.storage.sync().map(|()| Some(Input::Persisted(newest)));
             #[cfg(feature = "metrics")]
             self.sync_timer.finish();
             if let Some(input) = synced.or_else(|error| self.suspend_if_healable(error))? {
@@ -190,7 +190,7 @@ impl quorate_driver::Storage<RaftHost> for Disk {
         }
     }
 
-    fn stage(&mut self, jobs: Vec<DiskJob>, mut complete: impl FnMut(EngineInput)) -> Result<(), StopReason> {
+    fn stage(&mut self, jobs: Vec<DiskJob>, mut complete: impl FnMut(Input)) -> Result<(), StopReason> {
         for job in merged(jobs.into_iter()) {
             if let Some(input) = self.run_job(job, true).or_else(|error| self.suspend_if_healable(error))? {
                 complete(input);

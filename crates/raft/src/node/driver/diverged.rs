@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use crate::engine::tasks::{Completion, SnapshotDone};
-use crate::engine::{AnyApplier, ApplyError, EngineInput, Event, Snapshots};
+use crate::engine::{AnyApplier, ApplyError, Event, Input, Snapshots};
 use crate::node::recovery::{write_backup, write_file};
 use crate::types::identity::Instance;
 
@@ -35,19 +35,19 @@ pub(super) fn back_up_overruled(
     applier: &mut AnyApplier,
     lineage: &[Instance],
     snapshots: &Snapshots,
-) -> Result<[EngineInput; 2], ApplyError> {
+) -> Result<[Input; 2], ApplyError> {
     applier.commit_durably()?;
     let backup = applier.diverged_backup_path().and_then(|path| match path {
         Some(path) => to_path(applier, lineage, &path).map(Some),
         None => to_log_directory(applier, lineage, snapshots),
     });
     applier.check_damage()?;
-    let ended = EngineInput::Snapshot(SnapshotDone(Completion::BackedUp(backup.is_ok())));
+    let ended = Input::Snapshot(SnapshotDone(Completion::BackedUp(backup.is_ok())));
     Ok([report(describe(applier, backup)), ended])
 }
 
-pub(super) fn report(event: Event) -> EngineInput {
-    EngineInput::Snapshot(SnapshotDone(Completion::Report(Box::new(event))))
+pub(super) fn report(event: Event) -> Input {
+    Input::Snapshot(SnapshotDone(Completion::Report(Box::new(event))))
 }
 
 fn to_path(applier: &mut AnyApplier, lineage: &[Instance], path: &Path) -> Result<String, ApplyError> {

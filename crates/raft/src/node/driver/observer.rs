@@ -14,7 +14,7 @@ use crate::types::config::Config;
 use crate::types::error::Misconfiguration;
 use crate::types::membership::Members;
 use crate::types::read_token::ReadToken;
-use crate::types::seed::{Doubt, Reason};
+use crate::types::seed::{Reason, WaitReason};
 
 pub(super) struct Observer {
     pub(super) origin: Origin,
@@ -201,7 +201,10 @@ impl Observer {
                 );
             }
             Event::Waiting(
-                doubt @ (Doubt::Listening | Doubt::TooFew { .. } | Doubt::OtherView(_) | Doubt::NotAdded(_)),
+                doubt @ (WaitReason::Listening
+                | WaitReason::TooFew { .. }
+                | WaitReason::OtherView(_)
+                | WaitReason::NotAdded(_)),
             ) => {
                 log!(info, origin, "waiting: {doubt}")
             }

@@ -35,7 +35,7 @@ use crate::engine::{Event, Formation, Overview, Status};
 use crate::node::links::{Links, TransportLinks};
 use crate::types::config::Config;
 use crate::types::error::StartError;
-use crate::types::seed::{Disagreement, Doubt, Seed};
+use crate::types::seed::{Disagreement, Seed, WaitReason};
 
 /// What the task asks of the engine's task.
 pub(crate) enum SeedRequest {
@@ -67,7 +67,7 @@ struct SeedState {
     foreign: BTreeMap<NodeId, Heard>,
     /// On a leader: the members whose role is final for now.
     settled: BTreeSet<NodeId>,
-    doubt: Option<Doubt>,
+    doubt: Option<WaitReason>,
     disagreements: Vec<Disagreement>,
     /// The addresses at which a process has answered during the latest search, but does not run this group.
     without_group: BTreeSet<String>,
@@ -185,7 +185,7 @@ impl Seeding {
         Some(shared)
     }
 
-    pub(crate) fn doubt(&self) -> Option<Doubt> {
+    pub(crate) fn doubt(&self) -> Option<WaitReason> {
         self.lock().doubt.clone()
     }
 

@@ -17,12 +17,12 @@ use super::monitor::Monitor;
 use super::observer::Observer;
 use super::work::{Job, Waiting};
 use super::{FeedGuard, Findings, Quota, RaftHost, queue, wall_clock};
-use crate::engine::{AnyApplier, Engine, EngineInput, Event, Snapshots, Status};
+use crate::engine::{AnyApplier, Engine, Event, Input, Setup, Snapshots, Status};
 use crate::node::feed::buffer::Buffer;
 use crate::node::links::{Inbox, Links};
 use crate::node::no_leader::{NoLeader, NoLeaderProbe};
-use crate::storage::{Damage, HealthCheck, Storage};
-use crate::types::config::Config;
+use crate::storage::{Damage, HealthCheck, Recovered, Storage};
+use crate::types::config::{Config, Draws};
 use crate::types::error::StartError;
 use crate::types::read_token::ReadToken;
 
@@ -64,13 +64,14 @@ struct ApplierTask {
 /// Starts the links and the tasks of a node on the current runtime.
 pub(crate) fn start(
     config: &Config,
-    mut core: Engine,
+    recovered: Recovered,
     mut opened: Opened,
     mut applier: Box<AnyApplier>,
     links: Arc<dyn Links>,
+    draws: Draws,
 ) -> Result<Running, StartError> {
-    // 1. Prepare the engine. It can still refuse the start, and nothing has to be stopped yet.
-    let snapshots = prepare_engine(config, &mut core, &mut opened, &mut applier, links.as_ref())?;
+    // 1. Create the engine. It can still refuse the start, and nothing has to be stopped yet.
+    let (core, snapshots) = new_engine(config, recovered, &mut opened, &mut applier, links.as_ref(), draws)?;
 
     // 2. Start the links, which is the last step that can fail. Messages wait in the inbox until the event
     //    loop runs.
@@ -104,28 +105,29 @@ pub(crate) fn start(
     Ok(Running { driver, published, token, was_ready, quota, feed, findings, no_leader })
 }
 
-/// Tells the engine what it must know before its first turn.
-fn prepare_engine(
+/// Creates the engine, and tells it what it must know before its first turn.
+fn new_engine(
     config: &Config,
-    core: &mut Engine,
+    recovered: Recovered,
     opened: &mut Opened,
     applier: &mut AnyApplier,
     links: &dyn Links,
-) -> Result<Snapshots, StartError> {
-    // Attaching resets the engine's parts, so it comes before all other settings.
-    let snapshots = core.attach_any(applier, opened.storage.as_ref())?;
-    let can_replace_log = opened.check.as_ref().and_then(HealthCheck::healer).is_some();
-    core.run_in_node(can_replace_log);
+    draws: Draws,
+) -> Result<(Engine, Snapshots), StartError> {
+    let storage = opened.storage.as_ref();
+    let mut setup = Setup::new(applier, storage);
+    setup.can_replace_log = opened.check.as_ref().and_then(HealthCheck::healer).is_some();
+    let (mut core, snapshots) =
+        Engine::with_setup(config.clone(), recovered, storage, applier, setup, draws, Time::ZERO)?;
     if let Some(links) = links.transport_links() {
         core.bind_cluster(&**links.transport())?;
     }
-    // A failed log restarts the engine, which inherits the settings above.
     if let Some(damage) = opened.damage.take() {
         core.handle(Time::ZERO, damage.into());
     }
     // The first hellos carry the clock.
-    core.handle(Time::ZERO, EngineInput::WallClock(config.start_time.unwrap_or_else(wall_clock)));
-    Ok(snapshots)
+    core.handle(Time::ZERO, Input::WallClock(config.start_time.unwrap_or_else(wall_clock)));
+    Ok((core, snapshots))
 }
 
 fn spawn_applier(

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use quorate_core::schema::Dropped;
 
 use crate::engine::tasks::{Completion, SnapshotDone};
-use crate::engine::{AnyApplier, ApplyError, EngineInput, Event, SnapshotReader, Snapshots};
+use crate::engine::{AnyApplier, ApplyError, Event, Input, SnapshotReader, Snapshots};
 use crate::node::recovery::Backup;
 use crate::storage::StorageError;
 use crate::types::entry::Index;
@@ -60,12 +60,7 @@ impl Findings {
     }
 
     /// The input that reports these fields, unless it would say nothing new.
-    pub(super) fn dropped(
-        &self,
-        dropped: Dropped,
-        index: Index,
-        backup: Option<String>,
-    ) -> Option<EngineInput> {
+    pub(super) fn dropped(&self, dropped: Dropped, index: Index, backup: Option<String>) -> Option<Input> {
         let are_unused = dropped.is_from_newer;
         let fields = Vec::from_iter(dropped.fields);
         let found = &mut *self.lock();
@@ -79,7 +74,7 @@ impl Findings {
         Some(done(Completion::Report(Box::new(Event::FieldsDropped { fields, index, backup, are_unused }))))
     }
 
-    pub(super) fn tried(&self, result: Result<u32, String>) -> EngineInput {
+    pub(super) fn tried(&self, result: Result<u32, String>) -> Input {
         self.lock().migration_failure = result.clone().err().unwrap_or_default();
         done(Completion::Tried(result))
     }
@@ -91,7 +86,7 @@ impl Findings {
         applier: &mut AnyApplier,
         snapshot: SnapshotReader,
         snapshots: &Snapshots,
-    ) -> Result<Option<EngineInput>, ApplyError> {
+    ) -> Result<Option<Input>, ApplyError> {
         let again = snapshot.duplicate();
         applier.restore(snapshot)?;
         let Some(dropped) = applier.state.drops.take() else { return Ok(None) };
@@ -117,8 +112,8 @@ fn as_backup(mut snapshot: SnapshotReader) -> Result<Backup, StorageError> {
     snapshot.finish().map(|()| Backup { last, lineage, service: None, data: data.into() })
 }
 
-fn done(completion: Completion) -> EngineInput {
-    EngineInput::Snapshot(SnapshotDone(completion))
+fn done(completion: Completion) -> Input {
+    Input::Snapshot(SnapshotDone(completion))
 }
 
 const FIELDS_MAX: usize = 64;

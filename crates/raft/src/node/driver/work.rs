@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::seed::SeedRequest;
 use crate::engine::io::Committed;
 use crate::engine::{
-    AdminRequest, Answer, ApplyError, EncodedCommand, EngineInput, History, Priority, ReadLevel, Slot,
+    AdminRequest, Answer, ApplyError, EncodedCommand, History, Input, Priority, ReadLevel, Slot,
     SnapshotReader, SnapshotView,
 };
 use crate::node::stop::StopReason;
@@ -158,7 +158,7 @@ pub(crate) enum Job {
     /// Makes an on-disk state machine's commits durable, so that the log can be compacted.
     Sync,
     /// A flush has finished, and this tells the engine.
-    Flushed(Box<EngineInput>),
+    Flushed(Box<Input>),
     /// Hashes the state, for the comparison of the replicas.
     Digest,
     Backup(Vec<Instance>, ViewUse, BackupJob),

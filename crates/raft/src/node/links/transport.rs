@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use super::heartbeats::{self, Heartbeats};
 use super::{Inbox, Links, strangers};
-use crate::engine::EngineInput;
+use crate::engine::Input;
 use crate::types::config::Config;
 use crate::types::envelope::{Envelope, Pulse};
 use crate::types::error::StartError;
@@ -109,7 +109,7 @@ impl Groups {
             move |dialled, found| {
                 let inboxes = router.inboxes.read().unwrap_or_else(PoisonError::into_inner);
                 for inbox in inboxes.values() {
-                    inbox.0.notify(EngineInput::Stranger { dialled, found });
+                    inbox.0.notify(Input::Stranger { dialled, found });
                 }
             },
         ));

@@ -1,68 +1,16 @@
-//! The rules behind [`Config::check`] and its [`Checkable`](quorate_core::Checkable) form.
+//! The rules behind [`Config::check`].
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::time::Duration;
 
 use quorate_core::{InvalidConfig, NodeId};
 
 use super::Config;
-use crate::types::error::{SettingError, UnusableAddress};
+use crate::types::error::UnusableAddress;
 use crate::types::membership::is_valid_address;
 use crate::types::seed::Seed;
 
-/// The text of a rule.
-struct Rule {
-    /// For [`SettingError`].
-    reason: &'static str,
-    /// For [`InvalidConfig`].
-    allowed: &'static str,
-}
-
-pub(super) struct Violation {
-    field: &'static str,
-    rule: Rule,
-    value: String,
-    /// The other values that the rule involves, as a suffix.
-    context: String,
-}
-
-impl Rule {
-    const fn new(reason: &'static str, allowed: &'static str) -> Self {
-        Self { reason, allowed }
-    }
-
-    fn require(self, holds: bool, field: &'static str, value: impl Debug) -> Result<(), Violation> {
-        self.require_with(holds, field, value, String::new)
-    }
-
-    fn require_with(
-        self,
-        holds: bool,
-        field: &'static str,
-        value: impl Debug,
-        context: impl FnOnce() -> String,
-    ) -> Result<(), Violation> {
-        if holds {
-            return Ok(());
-        }
-        Err(Violation { field, rule: self, value: format!("{value:?}"), context: context() })
-    }
-}
-
-impl From<Violation> for SettingError {
-    fn from(Violation { field, rule, value, context }: Violation) -> Self {
-        Self::new(field, rule.reason, value + &context)
-    }
-}
-
-impl From<Violation> for InvalidConfig {
-    fn from(Violation { field, rule, value, context }: Violation) -> Self {
-        Self::new(field, format_args!("{value}"), format_args!("{}{context}", rule.allowed))
-    }
-}
-
-pub(super) fn check(config: &Config) -> Result<(), Violation> {
+pub(super) fn check(config: &Config) -> Result<(), InvalidConfig> {
     check_members(config)?;
     check_timing(config)?;
     if let Some(seed) = &config.seed {
@@ -98,35 +46,34 @@ pub(super) fn check(config: &Config) -> Result<(), Violation> {
     nonzero(config.snapshot_after_bytes, "snapshot_after_bytes")
 }
 
-fn check_members(config: &Config) -> Result<(), Violation> {
+fn check_members(config: &Config) -> Result<(), InvalidConfig> {
     let lists_itself = config.bootstrap.as_ref().is_none_or(|first| first.voters.contains_key(&config.node));
     let listed: Vec<u64> = config.initial_members().into_iter().map(NodeId::get).collect();
-    let rule = Rule::new("must include this node", "a list with the node's own ID");
-    rule.require_with(lists_itself, "bootstrap", listed, || format!(" on node {}", config.node))?;
+    let allowed = format!("a list with the node's own ID, {}", config.node);
+    InvalidConfig::require(lists_itself, "bootstrap", listed, allowed)?;
     if let Some(UnusableAddress { node, address, reason }) = &config.repeated {
-        let rule = Rule::new("must give each node one address", "one address");
-        return rule.require_with(false, "addresses", address, || format!(" for node {node} ({reason})"));
+        return Err(InvalidConfig::new(
+            "addresses",
+            address,
+            format_args!("one address for node {node} ({reason})"),
+        ));
     }
     let mut seen = BTreeMap::new();
     for (node, address) in config.addresses.iter().filter(|(_, address)| !address.is_empty()) {
-        let rule = Rule::new(
-            "must have at most 512 bytes each and no control characters",
-            "at most 512 bytes and no control characters",
-        );
-        rule.require_with(is_valid_address(address), "addresses", address, || format!(" for node {node}"))?;
+        let allowed = format!("at most 512 bytes and no control characters for node {node}");
+        InvalidConfig::require(is_valid_address(address), "addresses", address, allowed)?;
         if let Some(other) = seen.insert(address, node) {
-            let rule = Rule::new("must give each node a different address", "different addresses");
-            return rule
-                .require_with(false, "addresses", address, || format!(" for nodes {other} and {node}"));
+            let allowed = format!("different addresses for nodes {other} and {node}");
+            return Err(InvalidConfig::new("addresses", address, allowed));
         }
     }
     Ok(())
 }
 
-fn check_seed(config: &Config, seed: &Seed) -> Result<(), Violation> {
+fn check_seed(config: &Config, seed: &Seed) -> Result<(), InvalidConfig> {
     macro_rules! require {
         ($field:literal, $value:expr, $allowed:literal, $holds:expr) => {
-            Rule::new(concat!("must be ", $allowed), $allowed).require($holds, $field, &$value)?
+            InvalidConfig::require($holds, $field, &$value, $allowed)?
         };
     }
     let Seed { addresses, size, stale_max, interval, zone, .. } = seed;
@@ -166,38 +113,26 @@ fn check_seed(config: &Config, seed: &Seed) -> Result<(), Violation> {
     Ok(())
 }
 
-fn check_timing(config: &Config) -> Result<(), Violation> {
+fn check_timing(config: &Config) -> Result<(), InvalidConfig> {
     let heartbeat = config.heartbeat_interval;
     let stall = config.disk_stall_max;
     let min = config.election_timeout_min;
     let max = config.election_timeout_max;
-    let with_min = || format!(" (election_timeout_min is {min:?})");
-    let with_max = || format!(" (election_timeout_max is {max:?})");
     nonzero(config.change_timeout, "change_timeout")?;
     nonzero(heartbeat, "heartbeat_interval")?;
-    Rule::new(
-        "must be at most a third of election_timeout_min",
-        "at most a third of the shortest election timeout",
-    )
-    .require_with(heartbeat.saturating_mul(3) <= min, "heartbeat_interval", heartbeat, with_min)?;
-    Rule::new("must be above election_timeout_min", "above the shortest election timeout").require_with(
-        min < max,
-        "election_timeout_max",
-        max,
-        with_min,
-    )?;
-    Rule::new("must be at least election_timeout_max", "at least the longest election timeout")
-        .require_with(stall >= max, "disk_stall_max", stall, with_max)?;
+    let allowed =
+        format!("at most a third of the shortest election timeout (election_timeout_min is {min:?})");
+    InvalidConfig::require(heartbeat.saturating_mul(3) <= min, "heartbeat_interval", heartbeat, allowed)?;
+    let allowed = format!("above the shortest election timeout (election_timeout_min is {min:?})");
+    InvalidConfig::require(min < max, "election_timeout_max", max, allowed)?;
+    let allowed = format!("at least the longest election timeout (election_timeout_max is {max:?})");
+    InvalidConfig::require(stall >= max, "disk_stall_max", stall, allowed)?;
     let drift = config.lease_drift_ppm.unwrap_or(0);
-    Rule::new("must be at most 250000", "at most 250000").require(
-        drift <= 250_000,
-        "lease_drift_ppm",
-        drift,
-    )?;
+    InvalidConfig::require(drift <= 250_000, "lease_drift_ppm", drift, "at most 250000")?;
     nonzero(config.proposal_timeout, "proposal_timeout")?;
     nonzero(config.read_timeout, "read_timeout")
 }
 
-fn nonzero<T: Default + PartialEq>(value: T, field: &'static str) -> Result<(), Violation> {
-    Rule::new("must not be zero", "above zero").require(value != T::default(), field, 0)
+fn nonzero<T: Default + PartialEq>(value: T, field: &'static str) -> Result<(), InvalidConfig> {
+    InvalidConfig::require(value != T::default(), field, 0, "above zero")
 }

@@ -1,8 +1,10 @@
 //! The random values of a node's start, which a simulation takes from its seed.
 
 use quorate_core::BootId;
+#[cfg(feature = "driver")]
 use quorate_driver::simulation;
 
+#[cfg(feature = "driver")]
 use crate::types::error::StartError;
 
 /// The random values that a node needs at start. Tests can set them explicitly.
@@ -15,6 +17,8 @@ pub struct Draws {
     pub seed: u64,
 }
 
+#[cfg(feature = "driver")]
+#[cfg_attr(docsrs, doc(cfg(feature = "driver")))]
 impl Draws {
     /// Gets the values from the operating system's random number generator, or from the seed under
     /// `quorate_sim::driver`.
@@ -29,6 +33,7 @@ impl Draws {
 }
 
 /// 64 bits from the operating system, or from the seed of a simulation.
+#[cfg(feature = "driver")]
 pub(crate) fn random() -> Result<u64, getrandom::Error> {
     simulation::random().map_or_else(getrandom::u64, Ok)
 }

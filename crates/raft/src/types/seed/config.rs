@@ -19,7 +19,7 @@ use quorate_core::internal::seed::{INTERVAL, SIZE, STALE_MAX, split_addresses};
 ///     .with_zone("eu-1a")
 ///     .with_autopilot(Autopilot::default());
 /// Config::new(1).seed(seed).check()?;
-/// # Ok::<(), quorate_raft::error::SettingError>(())
+/// # Ok::<(), quorate_raft::config::InvalidConfig>(())
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(

@@ -71,11 +71,7 @@ fn request_chunk(state: &mut State, to: NodeId) {
     transfer.is_loading = true;
     let offset = transfer.next;
     let max_bytes = state.config.snapshot_chunk_bytes;
-    if state.driver.runs_snapshot_tasks {
-        state.outbox.push(Task::Load { to, meta: state.snapshot_meta(), offset, max_bytes });
-    } else {
-        state.outbox.push(Output::LoadSnapshot { to, offset, max_bytes });
-    }
+    state.outbox.push(Task::Load { to, meta: state.snapshot_meta(), offset, max_bytes });
 }
 
 /// Chunks are read one after another, because one ends early at the end of a part.

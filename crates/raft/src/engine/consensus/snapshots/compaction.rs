@@ -13,7 +13,7 @@ use super::sweep_files;
 use crate::engine::consensus::State;
 use crate::engine::consensus::applying::Applying;
 use crate::engine::consensus::replication::Progress;
-use crate::engine::{Committed, EngineOutput, Output};
+use crate::engine::{Committed, Output};
 use crate::types::config::Config;
 use crate::types::entry::{EntryId, Index};
 use crate::types::envelope::Control;
@@ -221,7 +221,7 @@ impl Compaction {
         // Frees the files of a snapshot that a crash interrupted.
         sweep_files(state);
         if self.database_stands_in(state, applying) {
-            state.outbox.push(EngineOutput::SyncStateMachine);
+            state.outbox.push(Output::SyncStateMachine);
         } else {
             state.outbox.push(Output::TakeSnapshot { last });
         }
@@ -268,11 +268,9 @@ impl Compaction {
         let through = self.keep_for_members(state, usual).max(state.log.before().index);
         self.wants_data &= !adds_data;
         state.store_snapshot(last, data, through);
-        if state.driver.runs_snapshot_tasks {
-            // Tasks that read the new snapshot must follow its write.
-            state.seal_write();
-            sweep_files(state);
-        }
+        // Tasks that read the new snapshot must follow its write.
+        state.seal_write();
+        sweep_files(state);
         state.compact(through);
         self.unconfirmed_discard = None;
         if through < usual && !state.is_leader() {

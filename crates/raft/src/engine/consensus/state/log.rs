@@ -3,9 +3,8 @@
 use std::collections::vec_deque::{Iter, VecDeque};
 use std::hash::{Hash, Hasher};
 
-use crate::storage::{Recovered, SnapshotMeta, TermRun};
+use crate::storage::{Recovered, SnapshotMeta, StorageError, TermRun};
 use crate::types::entry::{Entry, EntryId, Index, Term};
-use crate::types::error::ConfigError;
 use crate::types::membership::Configuration;
 
 /// The term boundaries and configurations of the whole log, and a bounded cache of its newest entries. Older
@@ -46,21 +45,22 @@ impl LogView {
         recovered: Recovered,
         snapshot: &SnapshotMeta,
         tail_bytes_max: usize,
-    ) -> Result<Self, ConfigError> {
+    ) -> Result<Self, StorageError> {
         let covered = snapshot.last.index;
         if recovered.before_first.index > covered {
             let reason =
-                "has a gap between the snapshot and the log; replace the disk while a majority works";
-            return Err(ConfigError { field: "recovered", reason });
+                "there is a gap between the snapshot and the log; replace the disk while a majority works";
+            return Err(StorageError::Damaged(reason.to_owned()));
         }
         let later = recovered.memberships.into_iter().filter(|(index, _)| *index > covered);
         let configurations = std::iter::once((covered, snapshot.membership.clone()))
             .chain(later)
             .map(|(index, membership)| Some((index, Configuration::from_membership(&membership).ok()?)))
             .collect::<Option<_>>()
-            .ok_or(ConfigError {
-                field: "recovered",
-                reason: "holds a damaged or newer configuration; use the release that wrote it or replace the disk",
+            .ok_or_else(|| {
+                let reason =
+                    "a configuration is damaged or newer; use the release that wrote it or replace the disk";
+                StorageError::Damaged(reason.to_owned())
             })?;
         Ok(Self {
             before: recovered.before_first,

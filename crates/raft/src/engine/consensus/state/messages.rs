@@ -3,7 +3,7 @@
 use quorate_core::NodeId;
 
 use super::State;
-use crate::engine::{EngineOutput, Event};
+use crate::engine::{Event, Output};
 use crate::storage::Standing;
 use crate::types::entry::{EntryId, Index};
 use crate::types::envelope::{Contents, Control, ControlMessage, Envelope, Header, Hello, LogState, Pulse};
@@ -20,13 +20,13 @@ pub(crate) struct Flags {
 }
 
 impl State {
-    pub(crate) fn message(&self, to: NodeId, payload: Payload, flags: Flags) -> EngineOutput {
+    pub(crate) fn message(&self, to: NodeId, payload: Payload, flags: Flags) -> Output {
         // A PreVote names the term in which its sender would campaign.
         let term = self.hard.term + u64::from(matches!(payload, Payload::PreVote { .. }));
         let message = Message { term, store: self.store(), standing: Standing::Standby, payload };
         let Flags { transfer, lease_ms, pulse } = flags;
         let header = Header { transfer, lease_ms, pulse, ..self.raft_header(to) };
-        EngineOutput::Send { to, envelope: Envelope(Contents::Raft(header, message)) }
+        Output::Send { to, envelope: Envelope(Contents::Raft(header, message)) }
     }
 
     /// Sends without waiting for the disk. The message must promise nothing about this node's stored state.
@@ -48,11 +48,11 @@ impl State {
         self.outbox.push(self.control(to, control));
     }
 
-    pub(crate) fn control(&self, to: NodeId, control: Control) -> EngineOutput {
+    pub(crate) fn control(&self, to: NodeId, control: Control) -> Output {
         debug_assert_ne!(to, self.config.node, "a node handles its own requests without a message");
         let message = Box::new(ControlMessage { term: self.hard.term, store: self.store(), control });
         let envelope = Envelope(Contents::Control(self.header(to), message));
-        EngineOutput::Send { to, envelope }
+        Output::Send { to, envelope }
     }
 
     /// Reports a message that violates the protocol.
@@ -117,7 +117,7 @@ impl State {
 
     pub(crate) fn set_address(&mut self, node: NodeId, version: Index, address: &str) {
         if self.contacts.set_address(node, version, address) && node != self.config.node {
-            self.outbox.push(EngineOutput::SetAddress { node, address: address.to_owned() });
+            self.outbox.push(Output::SetAddress { node, address: address.to_owned() });
         }
     }
 }

@@ -6,7 +6,7 @@ use quorate_core::BootId;
 #[cfg(feature = "driver")]
 use quorate_core::NodeId;
 
-use crate::engine::{EngineOutput, Output};
+use crate::engine::Output;
 use crate::storage::{HardState, Snapshot, Write, WriteId};
 use crate::types::entry::{Entry, EntryId, Index};
 #[cfg(feature = "driver")]
@@ -31,9 +31,9 @@ pub(crate) struct Outbox {
     staged: Write,
     is_staged: bool,
     /// Outputs, each with the sequence of the write that it waits for, in order of that sequence.
-    held: VecDeque<(u64, EngineOutput)>,
+    held: VecDeque<(u64, Output)>,
     /// The outputs that the driver may poll.
-    ready: VecDeque<EngineOutput>,
+    ready: VecDeque<Output>,
 }
 
 impl Outbox {
@@ -136,17 +136,17 @@ impl Outbox {
 
     /// Queues an output that waits for no write.
     #[inline]
-    pub(crate) fn push(&mut self, output: impl Into<EngineOutput>) {
+    pub(crate) fn push(&mut self, output: impl Into<Output>) {
         self.ready.push_back(output.into());
     }
 
     /// Queues an output that is released once everything staged so far is durable.
-    pub(crate) fn push_after_sync(&mut self, output: EngineOutput) {
+    pub(crate) fn push_after_sync(&mut self, output: Output) {
         self.hold(self.sequence(), output);
     }
 
     /// Queues an output that is released once the newest term and vote are durable.
-    pub(crate) fn push_after_hard_state(&mut self, output: EngineOutput) {
+    pub(crate) fn push_after_hard_state(&mut self, output: Output) {
         self.hold(self.hard_state, output);
     }
 
@@ -168,12 +168,12 @@ impl Outbox {
     /// Removes the only held output, if it acknowledges an append and waits for no write after `sequence`.
     #[cfg(feature = "driver")]
     pub(crate) fn take_acknowledgement(&mut self, sequence: u64) -> Option<(NodeId, Envelope)> {
-        let (awaited, EngineOutput::Send { envelope, .. }) = self.held.front()? else { return None };
+        let (awaited, Output::Send { envelope, .. }) = self.held.front()? else { return None };
         let is_acknowledgement = matches!(envelope.message()?.payload, Payload::AppendAccepted { .. });
         if !is_acknowledgement || *awaited > sequence || self.held.len() > 1 {
             return None;
         }
-        let (_, EngineOutput::Send { to, envelope }) = self.held.pop_back()? else { return None };
+        let (_, Output::Send { to, envelope }) = self.held.pop_back()? else { return None };
         Some((to, envelope))
     }
 
@@ -187,7 +187,7 @@ impl Outbox {
         sequence <= self.persisted
     }
 
-    fn hold(&mut self, sequence: u64, output: EngineOutput) {
+    fn hold(&mut self, sequence: u64, output: Output) {
         debug_assert!(sequence <= self.sequence(), "an output waits only for a write that exists");
         if sequence <= self.persisted {
             return self.ready.push_back(output);
@@ -227,16 +227,16 @@ impl Outbox {
 
     /// Cancels held restores, because a newer snapshot has replaced theirs.
     pub(crate) fn withdraw_restores(&mut self) {
-        self.held.retain(|(_, output)| !matches!(output, EngineOutput::Raft(Output::Restore(_))));
+        self.held.retain(|(_, output)| !matches!(output, Output::Restore(_)));
     }
 
     /// Cancels the restore of a new engine.
     pub(crate) fn cancel_restore(&mut self) {
-        self.ready.retain(|output| !matches!(output, EngineOutput::Raft(Output::Restore(_))));
+        self.ready.retain(|output| !matches!(output, Output::Restore(_)));
     }
 
     #[inline]
-    pub(crate) fn pop(&mut self) -> Option<EngineOutput> {
+    pub(crate) fn pop(&mut self) -> Option<Output> {
         if self.ready.is_empty() {
             // The next outputs then use the same few cache lines.
             self.ready.clear();
@@ -246,11 +246,9 @@ impl Outbox {
 }
 
 /// Whether a later message to the same node, in the same term, makes an earlier one redundant.
-fn supersedes(later: &EngineOutput, earlier: &EngineOutput) -> bool {
-    let (
-        EngineOutput::Send { to: later_to, envelope: later },
-        EngineOutput::Send { to: earlier_to, envelope: earlier },
-    ) = (later, earlier)
+fn supersedes(later: &Output, earlier: &Output) -> bool {
+    let (Output::Send { to: later_to, envelope: later }, Output::Send { to: earlier_to, envelope: earlier }) =
+        (later, earlier)
     else {
         return false;
     };

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use super::Worker;
 use crate::engine::streams::Pace;
-use crate::engine::{AnyApplier, ApplyError, EngineInput, History, Input, SnapshotReader, SnapshotView};
+use crate::engine::{AnyApplier, ApplyError, History, Input, SnapshotReader, SnapshotView};
 use crate::node::driver::diverged::{self, back_up_contradicted, back_up_overruled};
 use crate::node::driver::integrity::STEP_BYTES;
 use crate::node::driver::work::{BackupJob, Job, ReadJob, ViewUse};
@@ -113,7 +113,7 @@ impl Worker {
     }
 
     /// Reports a finished flush, after which the engine discards the log behind it.
-    async fn finish_flush(&mut self, applier: Box<AnyApplier>, report: Box<EngineInput>) -> AfterJob {
+    async fn finish_flush(&mut self, applier: Box<AnyApplier>, report: Box<Input>) -> AfterJob {
         // An idle node has no other commit in which the state machine could free what it has flushed.
         let (applier, committed) = self.run_blocking(applier, &mut Vec::new(), AnyApplier::commit).await?;
         if committed.is_some() {
@@ -171,7 +171,7 @@ impl Worker {
         }
         let applied = applier.applied().index;
         self.feed.restart(applied);
-        self.inbox.complete(Input::Applied(applied).into());
+        self.inbox.complete(Input::Applied(applied));
         Ok(applier)
     }
 

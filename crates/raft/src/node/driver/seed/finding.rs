@@ -26,7 +26,7 @@ use crate::engine::event::RoleKind;
 use crate::engine::status::Availability;
 use crate::engine::{Event, Formation, Overview, Status};
 use crate::node::links::RAFT_PROTOCOL;
-use crate::types::seed::Doubt;
+use crate::types::seed::WaitReason;
 
 impl Task {
     /// Reports to the leader, and searches behind the seed while that fails or the node is not ready.
@@ -62,7 +62,7 @@ impl Task {
                 let findings = self.search_and_find_own_address(&mut listed, address).await;
                 found = self.listed_nodes(&findings);
                 let doubt = self.conclude(&findings, &self.overview().await?, Instant::now() < listens_until);
-                self.enrolment.note_search(doubt.as_ref().map(Doubt::to_string).unwrap_or_default());
+                self.enrolment.note_search(doubt.as_ref().map(WaitReason::to_string).unwrap_or_default());
                 searches = if self.report(doubt) { 1 } else { searches + 1 };
             }
             let is_urgent = members.contains(&self.config.node) && !self.lists_member(&found, &members);
@@ -204,7 +204,7 @@ impl Task {
         findings: &Findings<Introduction>,
         overview: &Overview,
         is_listening: bool,
-    ) -> Option<Doubt> {
+    ) -> Option<WaitReason> {
         let state = &mut *self.shared.lock();
         let caller = state.recent(self.seed.interval).find(|(_, theirs)| theirs.instance.is_some());
         let caller = caller.map(|(node, _)| node);
@@ -218,16 +218,16 @@ impl Task {
         let SeedState { own, foreign, is_leaving, without_group, was_voter, .. } = state;
         // The leader can add only a node that knows its own address.
         let not_added = |member| match own.address.is_empty() {
-            _ if *is_leaving => Doubt::Left,
-            true => Doubt::NotListed,
-            false if has_leader => Doubt::NotAdded(member),
-            false => Doubt::NoLeader(member),
+            _ if *is_leaving => WaitReason::Left,
+            true => WaitReason::NotListed,
+            false if has_leader => WaitReason::NotAdded(member),
+            false => WaitReason::NoLeader(member),
         };
         let member = findings.nodes().find(|(_, theirs)| theirs.instance.is_some()).map(|(node, _)| node);
         let (formation, doubt) = if overview.status.last.index > 0 {
             let foreign_node = findings.nodes().find(|(_, theirs)| !own.is_related(theirs));
             let is_out = overview.status.availability == Availability::NotMember;
-            let doubt = foreign_node.map(|(node, _)| Doubt::ForeignCluster(node));
+            let doubt = foreign_node.map(|(node, _)| WaitReason::ForeignCluster(node));
             let unadded = if is_out { member.map(not_added) } else { None };
             (Formation::Beside(foreign.keys().copied().collect()), doubt.or(unadded))
         } else if let Some(member) = member.or(caller) {
@@ -237,21 +237,21 @@ impl Task {
         } else {
             match findings.initial_members(self.config.node, own, self.enrolment.may_bootstrap()) {
                 Err(Obstacle::Unreachable(address, _)) if without_group.contains(&address) => {
-                    (Formation::Wait, Some(Doubt::NotStarted(address)))
+                    (Formation::Wait, Some(WaitReason::NotStarted(address)))
                 }
                 Err(obstacle) => {
                     let doubt = doubt(obstacle, self.seed.size);
                     // A name may list only the processes that are running.
                     let answered = BTreeSet::from_iter(findings.nodes().map(|(node, _)| node)).len();
-                    if matches!(doubt, Doubt::ClusterMissing(_)) && 1 + answered >= self.seed.size {
+                    if matches!(doubt, WaitReason::ClusterMissing(_)) && 1 + answered >= self.seed.size {
                         self.send(SeedRequest::ClusterMissing(1 + answered));
                     }
                     (Formation::Wait, Some(doubt))
                 }
-                Ok(_) if is_listening => (Formation::Wait, Some(Doubt::Listening)),
+                Ok(_) if is_listening => (Formation::Wait, Some(WaitReason::Listening)),
                 Ok(members) => {
                     let other = findings.nodes().find(|(_, theirs)| theirs.view != view(&members));
-                    (Formation::With(members), other.map(|(node, _)| Doubt::OtherView(node)))
+                    (Formation::With(members), other.map(|(node, _)| WaitReason::OtherView(node)))
                 }
             }
         };
@@ -263,7 +263,7 @@ impl Task {
     }
 
     /// Returns whether the doubt has changed.
-    fn report(&self, doubt: Option<Doubt>) -> bool {
+    fn report(&self, doubt: Option<WaitReason>) -> bool {
         let is_new = std::mem::replace(&mut self.shared.lock().doubt, doubt.clone()) != doubt;
         if let (true, Some(doubt)) = (is_new, doubt) {
             self.send(SeedRequest::Emit(Event::Waiting(doubt)));
@@ -272,17 +272,17 @@ impl Task {
     }
 }
 
-fn doubt(obstacle: Obstacle, size: usize) -> Doubt {
+fn doubt(obstacle: Obstacle, size: usize) -> WaitReason {
     match obstacle {
-        Obstacle::Unresolved(cause) => Doubt::Unresolved(cause),
-        Obstacle::Unreachable(address, cause) => Doubt::Unreachable { address, cause },
-        Obstacle::ClusterMissing(node) => Doubt::ClusterMissing(node),
-        Obstacle::BootstrapOff => Doubt::BootstrapOff,
-        Obstacle::NotListed => Doubt::NotListed,
-        Obstacle::TooMany => Doubt::TooMany,
-        Obstacle::OtherSize(node, size) => Doubt::OtherSize { node, size },
-        Obstacle::TooFew(found) => Doubt::TooFew { found, size },
-        Obstacle::OtherView(node) => Doubt::OtherView(node),
+        Obstacle::Unresolved(cause) => WaitReason::Unresolved(cause),
+        Obstacle::Unreachable(address, cause) => WaitReason::Unreachable { address, cause },
+        Obstacle::ClusterMissing(node) => WaitReason::ClusterMissing(node),
+        Obstacle::BootstrapOff => WaitReason::BootstrapOff,
+        Obstacle::NotListed => WaitReason::NotListed,
+        Obstacle::TooMany => WaitReason::TooMany,
+        Obstacle::OtherSize(node, size) => WaitReason::OtherSize { node, size },
+        Obstacle::TooFew(found) => WaitReason::TooFew { found, size },
+        Obstacle::OtherView(node) => WaitReason::OtherView(node),
     }
 }
 

@@ -4,10 +4,10 @@ use quorate_core::NodeId;
 
 /// Why a node that started from a [`Seed`](super::Seed) has neither formed a cluster nor joined one. It keeps
 /// trying.
-#[doc(alias("bootstrap blocker", "waiting reason"))]
+#[doc(alias("bootstrap blocker", "Doubt"))]
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum Doubt {
+pub enum WaitReason {
     /// The node has just started, or has restarted during the first election.
     #[error("listening for an existing cluster before forming one")]
     Listening,
@@ -49,7 +49,7 @@ pub enum Doubt {
         /// Its setting.
         size: usize,
     },
-    /// This process is ready, but the named one is in doubt itself or finds other processes behind the seed.
+    /// This process is ready, but the named one waits itself or finds other processes behind the seed.
     #[error("node {0} is not ready to form the cluster with the same processes; see its log if this lasts")]
     OtherView(NodeId),
     /// All processes are empty, and wait for `init` or for a restore.
