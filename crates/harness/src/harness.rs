@@ -240,7 +240,12 @@ fn conclude(result: Result<Summary, Error>) {
 fn check_application<S: Machine>(application: &Application<S>) -> Result<(), InvalidConfig> {
     let mut machine = (application.initial)();
     let node = NodeId::new(1);
-    InvalidConfig::require(machine.as_disk().is_none(), "initial", "on disk", "a state machine in memory")?;
+    InvalidConfig::require(
+        (S::hooks().database)(&mut machine).is_none(),
+        "initial",
+        "on disk",
+        "a state machine in memory",
+    )?;
     let has_sessions = application.service.is_some() || machine.response_codec().is_some();
     let allowed = "a codec such as ResponseCodec::serde(), which Raft's client needs for its sessions";
     InvalidConfig::require(has_sessions, "StateMachine::response_codec", None::<()>, allowed)?;

@@ -145,7 +145,8 @@ impl<S: Machine> State for S {
         dropped.is_upgrade = self.version() > other.version();
         dropped.author = snapshot.author().cloned().map(Box::new);
         let bytes = snapshot.into_bytes().map_err(|error| error.to_string())?;
-        self.restore_noting(&mut &bytes[..], &mut dropped).map_err(|error| error.to_string())?;
+        (S::hooks().restore_noting)(self, &mut &bytes[..], &mut dropped)
+            .map_err(|error| error.to_string())?;
         Ok(dropped)
     }
 

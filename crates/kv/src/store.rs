@@ -33,6 +33,7 @@ use std::{fmt, io};
 use bytes::{Buf, Bytes};
 use quorate_raft::client::Queryable;
 use quorate_raft::feed::Source;
+use quorate_raft::state_machine::hooks::MachineHooks;
 use quorate_raft::state_machine::{
     Checkpoint, Command as _, DiskStateMachine, Flush, ResponseCodec, RestoreError, SnapshotWriter,
 };
@@ -519,12 +520,6 @@ impl StateMachine for Store {
         self.machine.state.tables.snapshot()
     }
 
-    fn snapshot_without_history(&self) -> Option<io::Result<SnapshotWriter>> {
-        // The history always has the current revision.
-        let history = snapshot::History::From(self.machine.state.usage.revision);
-        Some(self.machine.check_damage().map(|()| self.machine.state.tables.snapshot_with(history)))
-    }
-
     fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError> {
         self.restore_from(&mut snapshot.reader())
     }
@@ -546,10 +541,22 @@ impl StateMachine for Store {
         Some(ResponseCodec::new(StoreReply::encode, StoreReply::decode))
     }
 
-    fn as_disk(
-        &mut self,
-    ) -> Option<&mut dyn DiskStateMachine<Command = StoreCommand, Response = StoreReply>> {
-        self.machine.state.tables.database.is_some().then_some(&mut self.machine)
+    fn hooks() -> MachineHooks<Self> {
+        MachineHooks {
+            database: |store| {
+                if store.machine.state.tables.database.is_some() { Some(&mut store.machine) } else { None }
+            },
+            snapshot_without_history: Self::snapshot_without_history,
+            ..MachineHooks::PLAIN
+        }
+    }
+}
+
+impl Store {
+    fn snapshot_without_history(&self) -> Option<io::Result<SnapshotWriter>> {
+        // The history always has the current revision.
+        let history = snapshot::History::From(self.machine.state.usage.revision);
+        Some(self.machine.check_damage().map(|()| self.machine.state.tables.snapshot_with(history)))
     }
 }
 

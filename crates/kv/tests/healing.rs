@@ -120,7 +120,7 @@ async fn a_store_that_a_majority_contradicts_is_backed_up_even_if_its_member_sto
         }
         // This one starts with other rows, which pass its own checks.
         let mut store = Store::open(path.join("store3"), 0).unwrap();
-        let disk = store.as_disk().unwrap();
+        let disk = (Store::hooks().database)(&mut store).unwrap();
         disk.restore(&mut &other_state("").await[..]).unwrap();
         disk.commit(&Checkpoint::default(), true).unwrap();
         drop(store);
@@ -151,7 +151,7 @@ async fn stores_that_all_differ_refuse_calls_until_one_is_kept() {
     let mut members = Vec::new();
     for id in 1..=3 {
         let mut store = Store::open(directory.path().join(format!("store{id}")), 0).unwrap();
-        let disk = store.as_disk().unwrap();
+        let disk = (Store::hooks().database)(&mut store).unwrap();
         disk.restore(&mut &other_state(&id.to_string()).await[..]).unwrap();
         disk.commit(&Checkpoint::default(), true).unwrap();
     }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_core::{Fingerprint, Rng};
 use quorate_raft::engine::Checkpoint;
+use quorate_raft::state_machine::hooks::MachineHooks;
 use quorate_raft::state_machine::{
     CommandError, DiskStateMachine, ResponseCodec, RestoreError, SnapshotWriter,
 };
@@ -207,8 +208,11 @@ impl StateMachine for Registers {
     }
 
     /// As `OnDisk` does, but by a flag, so that all hosts have one type.
-    fn as_disk(&mut self) -> Option<&mut dyn DiskStateMachine<Command = Command, Response = Index>> {
-        if self.on_disk { Some(self) } else { None }
+    fn hooks() -> MachineHooks<Self> {
+        MachineHooks {
+            database: |machine| if machine.on_disk { Some(machine) } else { None },
+            ..MachineHooks::PLAIN
+        }
     }
 }
 

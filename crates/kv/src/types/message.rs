@@ -7,6 +7,7 @@ mod frozen;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_raft::state_machine::hooks::CommandHooks;
 use quorate_raft::state_machine::{self, CommandError};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
@@ -250,8 +251,8 @@ macro_rules! opaque {
         }
 
         impl state_machine::Command for $name {
-            const IS_SHORT_LIVED: bool = true;
-            const IS_CANONICAL: bool = true;
+            const HOOKS: CommandHooks<Self> =
+                CommandHooks { is_short_lived: true, is_canonical: true, ..CommandHooks::PLAIN };
 
             fn encode(&self) -> Result<Bytes, CommandError> {
                 Ok(wire::encode(&self.0))

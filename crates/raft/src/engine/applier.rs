@@ -1,27 +1,36 @@
 //! Applies committed entries to a state machine, with the clocks and client sessions.
 //!
 //! Generic code is compiled again for each state machine type, in the user's crate. So only three small parts
-//! know the type: [`Applier`], which is a shell, the adapter in [`machine`], and the loop over commands in
+//! know the type: [`Applier`], which is a shell, the two adapters of [`machine`], and the loop over commands in
 //! [`batch`]. Everything else is in [`AnyApplier`], and is compiled once.
 
 mod any;
 mod batch;
 mod drops;
+mod error;
+mod facts;
 pub(super) mod framing;
+mod in_memory;
 mod machine;
 mod migration;
+mod on_disk;
 mod poison;
 mod replicated;
 mod session_file;
 #[cfg(feature = "driver")]
 mod slot;
 
-use std::{fmt, io};
+use std::fmt;
+use std::panic::AssertUnwindSafe;
 
 pub(crate) use self::any::AnyApplier;
 #[cfg(feature = "driver")]
 pub(crate) use self::any::History;
-use self::machine::Machine;
+pub use self::error::ApplyError;
+use self::facts::Facts;
+use self::in_memory::InMemory;
+use self::machine::TypedMachine;
+use self::on_disk::InDatabase;
 pub(super) use self::poison::caught;
 #[cfg(feature = "driver")]
 pub(crate) use self::poison::{panic_text, recorded_poison};
@@ -31,9 +40,8 @@ pub(crate) use self::slot::{Answers, Slot};
 use super::interface::Committed;
 use super::tasks::Completion;
 use super::{Input, SnapshotReader};
-use crate::storage::StorageError;
 use crate::types::entry::EntryId;
-use crate::types::error::{Misconfiguration, ProposeError};
+use crate::types::error::ProposeError;
 #[cfg(feature = "driver")]
 use crate::types::state_machine::interceptor::Interceptor;
 use crate::types::state_machine::{SnapshotWriter, StateMachine};
@@ -41,53 +49,15 @@ use crate::types::state_machine::{SnapshotWriter, StateMachine};
 /// A [`StateMachine`] with its replicated clocks and client sessions. It carries out the engine's outputs for
 /// the state machine. It does no I/O of its own, except to store the sessions of a state machine on disk and
 /// to record a panic.
-pub struct Applier<S: StateMachine>(AnyApplier<Machine<S>>);
+pub struct Applier<S: StateMachine>(Adapted<S>);
+
+enum Adapted<S: StateMachine> {
+    InMemory(AnyApplier<InMemory<S>>),
+    OnDisk(AnyApplier<InDatabase<S>>),
+}
 
 /// The answer to a proposal: a response, or `None` for opening and closing a session.
 pub type Answer<R> = Result<Option<R>, ProposeError>;
-
-/// A failure of the state machine or of its snapshots. The node must stop.
-#[derive(Debug, Clone, thiserror::Error)]
-#[non_exhaustive]
-pub enum ApplyError {
-    /// The state machine failed, or a command or snapshot did not decode.
-    #[error("{0}")]
-    StateMachine(String),
-    /// A snapshot could not be written or read.
-    #[error(transparent)]
-    Storage(#[from] StorageError),
-    /// The state machine's database does not belong to the log.
-    #[error(transparent)]
-    Misconfigured(#[from] Misconfiguration),
-}
-
-impl ApplyError {
-    pub(crate) fn machine(error: impl fmt::Display) -> Self {
-        Self::StateMachine(error.to_string())
-    }
-
-    /// A failure at one entry of the log.
-    fn at(id: EntryId, error: impl fmt::Display) -> Self {
-        Self::machine(format!("entry {id}: {error}"))
-    }
-
-    pub(crate) fn database(error: io::Error) -> Self {
-        Self::corruption(&error).unwrap_or_else(|| Self::machine(error))
-    }
-
-    fn corruption(error: &io::Error) -> Option<Self> {
-        error
-            .get_ref()?
-            .downcast_ref::<StorageError>()
-            .filter(|error| error.is_corruption())
-            .cloned()
-            .map(Self::Storage)
-    }
-
-    pub(crate) fn corrupt_data(&self) -> Option<&str> {
-        if let Self::Storage(error) = self { error.corrupt_data() } else { None }
-    }
-}
 
 impl<S: StateMachine> Applier<S> {
     /// Wraps a state machine, and loads its checkpoint if it is on disk.
@@ -96,32 +66,44 @@ impl<S: StateMachine> Applier<S> {
     ///
     /// [`ApplyError::StateMachine`] if the checkpoint cannot be read. Corruption is left to
     /// [`Engine::new`](super::Engine::new).
-    pub fn new(machine: S) -> Result<Self, ApplyError> {
-        let mut machine = Machine::new(machine);
-        let state = ApplyState::load(&mut machine)?;
-        Ok(Self(AnyApplier { state, machine }))
+    pub fn new(mut machine: S) -> Result<Self, ApplyError> {
+        let codec = machine.response_codec();
+        let facts = Facts::of(&mut machine, codec.is_some());
+        Ok(Self(if facts.is_on_disk {
+            let mut machine = InDatabase { inner: machine, codec };
+            Adapted::OnDisk(AnyApplier { state: ApplyState::load(&mut machine, facts)?, machine })
+        } else {
+            let mut machine = InMemory { inner: machine, codec, interceptor: AssertUnwindSafe(None) };
+            Adapted::InMemory(AnyApplier { state: ApplyState::load(&mut machine, facts)?, machine })
+        }))
     }
 
     /// The state machine, for reads.
     pub fn machine(&self) -> &S {
-        &self.0.machine.inner
+        match &self.0 {
+            Adapted::InMemory(applier) => &applier.machine.inner,
+            Adapted::OnDisk(applier) => &applier.machine.inner,
+        }
     }
 
     /// The last applied entry.
     pub fn applied(&self) -> EntryId {
-        self.0.state.applied()
+        match &self.0 {
+            Adapted::InMemory(applier) => applier.state.applied(),
+            Adapted::OnDisk(applier) => applier.state.applied(),
+        }
     }
 
     /// Whether the state machine is a [`DiskStateMachine`](crate::state_machine::DiskStateMachine), whose calls block.
     pub fn is_on_disk(&self) -> bool {
-        self.0.state.facts.is_on_disk
+        matches!(self.0, Adapted::OnDisk(_))
     }
 
     /// The stored fields that the state machine has dropped since the last call, because its types lack them.
     /// Report them.
     #[inline]
     pub fn take_dropped_fields(&mut self) -> Option<Vec<String>> {
-        self.0.state.drops.take_fields()
+        self.as_any().state.drops.take_fields()
     }
 
     /// Carries out [`Output::Apply`](crate::engine::Output::Apply). Returns one answer for each
@@ -132,7 +114,11 @@ impl<S: StateMachine> Applier<S> {
     /// [`ApplyError::StateMachine`] if a command does not decode or the state machine fails, or
     /// [`ApplyError::Storage`] if the file of idle sessions cannot be read or written.
     pub fn apply(&mut self, batch: Vec<Committed>) -> Result<Vec<Answer<S::Response>>, ApplyError> {
-        self.0.machine.apply_batch(&mut self.0.state, batch, Vec::new())
+        let (machine, state): (&mut dyn TypedMachine<S>, _) = match &mut self.0 {
+            Adapted::InMemory(applier) => (&mut applier.machine, &mut applier.state),
+            Adapted::OnDisk(applier) => (&mut applier.machine, &mut applier.state),
+        };
+        batch::apply(machine, state, batch, Vec::new())
     }
 
     /// Carries out [`Output::SyncStateMachine`](super::Output::SyncStateMachine), and returns the
@@ -186,19 +172,30 @@ impl<S: StateMachine> Applier<S> {
     }
 
     pub(crate) fn as_any(&mut self) -> &mut AnyApplier {
-        &mut self.0
+        match &mut self.0 {
+            Adapted::InMemory(applier) => applier,
+            Adapted::OnDisk(applier) => applier,
+        }
     }
 
     /// Erases the state machine's type, for a `Node`.
     #[cfg(feature = "driver")]
-    pub(crate) fn into_any(mut self, interceptor: Option<Box<dyn Interceptor<S>>>) -> Box<AnyApplier> {
-        *self.0.machine.interceptor = interceptor;
-        Box::new(self.0)
+    pub(crate) fn into_any(self, interceptor: Option<Box<dyn Interceptor<S>>>) -> Box<AnyApplier> {
+        match self.0 {
+            Adapted::InMemory(mut applier) => {
+                *applier.machine.interceptor = interceptor;
+                Box::new(applier)
+            }
+            Adapted::OnDisk(applier) => Box::new(applier),
+        }
     }
 
     #[cfg(feature = "driver")]
     pub(crate) fn into_machine(self) -> S {
-        self.0.machine.inner
+        match self.0 {
+            Adapted::InMemory(applier) => applier.machine.inner,
+            Adapted::OnDisk(applier) => applier.machine.inner,
+        }
     }
 }
 

@@ -137,10 +137,9 @@ pub(crate) fn decode<S: StateMachine>(
     schema: Schema,
 ) -> Result<(S::Command, Dropped), CommandError> {
     let mut dropped = Dropped::ignoring_none(schema);
-    // Other types would copy the bytes to note what they drop.
-    let command = match S::Command::IS_BINCODE.is_some() || S::Command::TRANSCODE.is_some() {
-        true => S::Command::decode_noting(bytes, &mut dropped),
-        false => S::Command::decode(bytes.clone()),
+    let command = match S::Command::HOOKS.names {
+        Some(names) => (names.decode_noting)(bytes, &mut dropped),
+        None => S::Command::decode(bytes.clone()),
     };
     command.map(|command| (command, dropped))
 }

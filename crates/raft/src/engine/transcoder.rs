@@ -22,7 +22,7 @@ use super::stamped::{application_command, with_application_command};
 use super::vocabularies::mark_as_newer;
 use crate::types::entry::ENTRY_OVERHEAD_BYTES;
 use crate::types::envelope::Transcoded;
-use crate::types::state_machine::Transcode;
+use crate::types::state_machine::hooks::Transcode;
 
 /// This program's command type.
 #[derive(Clone, Copy, Debug)]

@@ -128,9 +128,9 @@ pub(crate) fn prepare<S: StateMachine>(
 ) -> Result<Prepared, ProposeError> {
     let status = LazyCell::new(|| node.status());
     let (mut encoded, decoded) = EncodedCommand::with_status::<S>(&command, source, node.schema, || *status)?;
-    let is_typed = S::Command::IS_BINCODE.is_some();
+    let is_typed = S::Command::HOOKS.bincode.is_some();
     if is_typed && encoded.len() > node.command_bytes_max / 2 {
-        if let Some(len) = command.len_without_names() {
+        if let Some(len) = S::Command::HOOKS.bincode.and_then(|bincode| (bincode.len)(&command)) {
             encoded.growth = encoded.len().saturating_sub(len);
         }
     }

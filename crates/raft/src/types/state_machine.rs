@@ -5,6 +5,8 @@ mod codec;
 mod context;
 mod deadlines;
 mod flush;
+#[doc(hidden)]
+pub mod hooks;
 pub(crate) mod interceptor;
 pub(crate) mod ledger;
 mod on_disk;
@@ -19,13 +21,13 @@ use std::ops::RangeInclusive;
 #[doc(no_inline)]
 pub use bytes::Bytes;
 pub use quorate_core::Schema;
-use quorate_core::schema::{Dropped, Shape};
 
 pub use self::checkpoint::Checkpoint;
 pub use self::codec::ResponseCodec;
 pub use self::context::ApplyContext;
 pub(crate) use self::context::{APPLYING, nanos, unix_nanos};
 pub use self::flush::Flush;
+use self::hooks::{CommandHooks, MachineHooks};
 pub use self::on_disk::{DiskStateMachine, OnDisk};
 pub use self::query_context::QueryContext;
 #[cfg(feature = "typed")]
@@ -194,37 +196,14 @@ pub trait StateMachine: Send + Sync + 'static {
         None
     }
 
-    /// Replaces [`restore_from`](StateMachine::restore_from). Overridden for `SerdeStateMachine` only.
+    /// For this crate's adapters, `quorate-kv`, `quorate-sharded` and `quorate-harness`.
     #[doc(hidden)]
-    fn restore_noting(&mut self, snapshot: &mut dyn io::Read, _: &mut Dropped) -> Result<(), RestoreError> {
-        self.restore_from(snapshot)
-    }
-
-    /// A hash of the state's types, on which its digest depends. Overridden for `SerdeStateMachine` only.
-    #[doc(hidden)]
-    fn type_layout(&self) -> Option<u64> {
-        None
-    }
-
-    /// The application version of the program's types, if the node declares a lower one. Overridden by
-    /// `quorate-sharded` only.
-    #[doc(hidden)]
-    fn program_version(&self) -> u32 {
-        self.application_version()
-    }
-
-    /// A view for a backup, without the history of changes. Overridden by `quorate-kv` only.
-    #[doc(hidden)]
-    fn snapshot_without_history(&self) -> Option<io::Result<SnapshotWriter>> {
-        None
-    }
-
-    /// Overridden by [`OnDisk`] only.
-    #[doc(hidden)]
-    fn as_disk(
-        &mut self,
-    ) -> Option<&mut dyn DiskStateMachine<Command = Self::Command, Response = Self::Response>> {
-        None
+    #[inline]
+    fn hooks() -> MachineHooks<Self>
+    where
+        Self: Sized,
+    {
+        MachineHooks::PLAIN
     }
 }
 
@@ -260,52 +239,9 @@ pub trait Command: Send + Sized + 'static {
         Self::decode(Bytes::copy_from_slice(bytes))
     }
 
-    /// The size without the names of fields and variants, which counts against the size limit. Overridden by
-    /// `Typed` only.
+    /// For `Typed`, `quorate-kv`, `quorate-sharded` and `quorate::Cluster`.
     #[doc(hidden)]
-    fn len_without_names(&self) -> Option<usize> {
-        None
-    }
-
-    /// Replaces [`decode_slice`](Command::decode_slice). Overridden by `Typed` only.
-    #[doc(hidden)]
-    #[inline]
-    fn decode_noting(bytes: &[u8], _: &mut Dropped) -> Result<Self, CommandError> {
-        Self::decode_slice(bytes)
-    }
-
-    /// Describes the type, if its encoding has names. Overridden by `Typed` only.
-    #[doc(hidden)]
-    const SHAPES: Option<fn() -> Vec<Shape>> = None;
-
-    /// Decodes a command and encodes it again. A type has it if it has [`SHAPES`](Command::SHAPES).
-    #[doc(hidden)]
-    const TRANSCODE: Option<Transcode> = None;
-
-    /// Recognizes a stored command in bincode. Overridden by `Typed` only.
-    #[doc(hidden)]
-    const IS_BINCODE: Option<fn(&[u8]) -> bool> = None;
-
-    /// Whether `apply` keeps no slice of a command. It is then decoded with [`decode`](Command::decode),
-    /// without a copy.
-    #[doc(hidden)]
-    const IS_SHORT_LIVED: bool = false;
-
-    /// Whether commands and responses decode to exactly what was encoded. A server then logs a client's bytes
-    /// without encoding the command again, and a client in the same process gets the response itself. The
-    /// state machine must use time.
-    #[doc(hidden)]
-    const IS_CANONICAL: bool = false;
-}
-
-/// How a member reads the commands of another program.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug)]
-pub struct Transcode {
-    /// Notes the fields that the type lacks, and returns the new encoding or the cause of a failure.
-    pub(crate) run: fn(&[u8], &mut Dropped) -> Result<Bytes, String>,
-    /// Whether two encodings decode to the same command.
-    pub(crate) is_same: fn(&[u8], &[u8]) -> bool,
+    const HOOKS: CommandHooks<Self> = CommandHooks::PLAIN;
 }
 
 impl Command for Bytes {

@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 use quorate_core::Schema;
-use quorate_core::schema::{Dropped, Shape};
+use quorate_core::schema::Dropped;
 use quorate_transport::codec::{Bincode, Codec, CodecError, SelfDescribing};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::types::state_machine::{Command, CommandError, ResponseCodec, Transcode};
+use crate::types::state_machine::hooks::{self, CommandHooks, Names, Transcode};
+use crate::types::state_machine::{Command, CommandError, ResponseCodec};
 
 /// A [`Command`] for a serde type.
 ///
@@ -49,20 +50,21 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Command for Typed<T> {
         decode(bytes).map(Self)
     }
 
-    fn len_without_names(&self) -> Option<usize> {
-        Bincode::default().encode_complete(&self.0).ok().map(|bytes| bytes.len())
-    }
-
-    fn decode_noting(bytes: &[u8], dropped: &mut Dropped) -> Result<Self, CommandError> {
-        let decoded = SelfDescribing::new().decode_noting(bytes, dropped);
-        decoded.map(Self).map_err(|error| CommandError(explain(&error, bytes)))
-    }
-
-    const SHAPES: Option<fn() -> Vec<Shape>> = Some(SelfDescribing::shapes::<T>);
-
-    const TRANSCODE: Option<Transcode> = Some(Transcode { run: transcode::<T>, is_same: is_same::<T> });
-
-    const IS_BINCODE: Option<fn(&[u8]) -> bool> = Some(|bytes| !SelfDescribing::has_prefix(bytes));
+    const HOOKS: CommandHooks<Self> = CommandHooks {
+        names: Some(Names {
+            decode_noting: |bytes, dropped| {
+                let decoded = SelfDescribing::new().decode_noting(bytes, dropped);
+                decoded.map(Self).map_err(|error| CommandError(explain(&error, bytes)))
+            },
+            shapes: SelfDescribing::shapes::<T>,
+            transcode: Transcode { run: transcode::<T>, is_same: is_same::<T> },
+        }),
+        bincode: Some(hooks::Bincode {
+            is_bincode: |bytes| !SelfDescribing::has_prefix(bytes),
+            len: |command| Bincode::default().encode_complete(&command.0).ok().map(|bytes| bytes.len()),
+        }),
+        ..CommandHooks::PLAIN
+    };
 }
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> ResponseCodec<Typed<T>> {

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Mutex;
 
 use bytes::{Buf, BufMut, Bytes};
+use quorate_raft::state_machine::hooks::MachineHooks;
 use quorate_raft::state_machine::{Checkpoint, DiskStateMachine, RestoreError, SnapshotWriter, Typed};
 use quorate_raft::storage::StorageError;
 use quorate_raft::{ApplyContext, StateMachine};
@@ -122,7 +123,10 @@ impl StateMachine for List {
         DiskStateMachine::state_digest(self).unwrap()
     }
 
-    fn as_disk(&mut self) -> Option<&mut dyn DiskStateMachine<Command = Typed<u64>, Response = usize>> {
-        self.disk.is_some().then_some(self)
+    fn hooks() -> MachineHooks<Self> {
+        MachineHooks {
+            database: |machine| if machine.disk.is_some() { Some(machine) } else { None },
+            ..MachineHooks::PLAIN
+        }
     }
 }

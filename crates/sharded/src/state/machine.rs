@@ -5,10 +5,9 @@ use std::io::Read;
 use std::ops::{Deref, RangeInclusive};
 
 use bytes::Bytes;
-use quorate_core::schema::{Dropped, Shape};
-use quorate_raft::state_machine::{
-    Command, CommandError, RestoreError, Schema, SnapshotWriter, Transcode, Typed,
-};
+use quorate_core::schema::Dropped;
+use quorate_raft::state_machine::hooks::{CommandHooks, MachineHooks, Names};
+use quorate_raft::state_machine::{Command, CommandError, RestoreError, Schema, SnapshotWriter, Typed};
 use quorate_raft::{ApplyContext, SerdeStateMachine, StateMachine};
 use quorate_transport::codec::SelfDescribing;
 
@@ -90,38 +89,12 @@ impl<T: Stored> StateMachine for Machine<T> {
         self.restore_noting(&mut &snapshot[..], &mut Dropped::default())
     }
 
-    fn restore_noting(&mut self, snapshot: &mut dyn Read, dropped: &mut Dropped) -> Result<(), RestoreError> {
-        let mut first = Vec::new();
-        snapshot.take(PREFIX_BYTES).read_to_end(&mut first)?;
-        match &first[..] {
-            [1, ..] => {
-                snapshot.read_to_end(&mut first)?;
-                self.state = T::released_snapshot(&first[1..]).map_err(RestoreError)?;
-            }
-            [FIRST_SNAPSHOT, ..] => {
-                snapshot.read_to_end(&mut first)?;
-                self.state = T::first_snapshot(&first[1..], dropped).map_err(RestoreError)?;
-            }
-            prefix if SelfDescribing::has_prefix(prefix) => {
-                self.state.restore_noting(&mut prefix.chain(snapshot), dropped)?
-            }
-            _ => return Err(RestoreError(FOREIGN.into())),
-        }
-        self.restores += 1;
-        (self.observer)(&self.state);
-        Ok(())
-    }
-
     fn uses_time(&self) -> bool {
         true
     }
 
     fn application_version(&self) -> u32 {
         self.version
-    }
-
-    fn program_version(&self) -> u32 {
-        self.version.max(T::APPLICATION_VERSION)
     }
 
     fn required_version(Entry(Typed(command)): &Entry<T>) -> u32 {
@@ -144,12 +117,41 @@ impl<T: Stored> StateMachine for Machine<T> {
         T::SCHEMA
     }
 
-    fn type_layout(&self) -> Option<u64> {
-        self.state.type_layout()
-    }
-
     fn state_digest(&self) -> Option<u64> {
         self.state.digest()
+    }
+
+    fn hooks() -> MachineHooks<Self> {
+        MachineHooks {
+            restore_noting: Self::restore_noting,
+            type_layout: |machine| (T::hooks().type_layout)(&machine.state),
+            program_version: |machine| machine.version.max(T::APPLICATION_VERSION),
+            ..MachineHooks::PLAIN
+        }
+    }
+}
+
+impl<T: Stored> Machine<T> {
+    fn restore_noting(&mut self, snapshot: &mut dyn Read, dropped: &mut Dropped) -> Result<(), RestoreError> {
+        let mut first = Vec::new();
+        snapshot.take(PREFIX_BYTES).read_to_end(&mut first)?;
+        match &first[..] {
+            [1, ..] => {
+                snapshot.read_to_end(&mut first)?;
+                self.state = T::released_snapshot(&first[1..]).map_err(RestoreError)?;
+            }
+            [FIRST_SNAPSHOT, ..] => {
+                snapshot.read_to_end(&mut first)?;
+                self.state = T::first_snapshot(&first[1..], dropped).map_err(RestoreError)?;
+            }
+            prefix if SelfDescribing::has_prefix(prefix) => {
+                (T::hooks().restore_noting)(&mut self.state, &mut prefix.chain(snapshot), dropped)?
+            }
+            _ => return Err(RestoreError(FOREIGN.into())),
+        }
+        self.restores += 1;
+        (self.observer)(&self.state);
+        Ok(())
     }
 }
 
@@ -171,14 +173,20 @@ impl<T: Stored> Command for Entry<T> {
         command.map(Self::new).map_err(CommandError)
     }
 
-    fn decode_noting(bytes: &[u8], dropped: &mut Dropped) -> Result<Self, CommandError> {
-        if SelfDescribing::has_prefix(bytes) {
-            Typed::decode_noting(bytes, dropped).map(Self)
-        } else {
-            Self::decode_slice(bytes)
-        }
-    }
+    const HOOKS: CommandHooks<Self> = CommandHooks {
+        names: Some(Names {
+            decode_noting: |bytes, dropped| match SelfDescribing::has_prefix(bytes) {
+                true => (Self::NAMES.decode_noting)(bytes, dropped).map(Self),
+                false => Self::decode_slice(bytes),
+            },
+            shapes: Self::NAMES.shapes,
+            transcode: Self::NAMES.transcode,
+        }),
+        ..CommandHooks::PLAIN
+    };
+}
 
-    const SHAPES: Option<fn() -> Vec<Shape>> = Typed::<T::Command>::SHAPES;
-    const TRANSCODE: Option<Transcode> = Typed::<T::Command>::TRANSCODE;
+impl<T: Stored> Entry<T> {
+    const NAMES: Names<Typed<T::Command>> =
+        Typed::<T::Command>::HOOKS.names.expect("a typed command has names");
 }

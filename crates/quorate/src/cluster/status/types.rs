@@ -11,7 +11,7 @@ use crate::cluster::Cluster;
 impl Cluster {
     /// Adds a service's command type to this node's reports, if its encoding has names.
     pub(in crate::cluster) fn report_command_type<C: Command>(&self, service: &str) {
-        if let Some(shapes) = C::SHAPES {
+        if let Some(shapes) = C::HOOKS.names.map(|names| names.shapes) {
             let names = names_in(&shapes());
             self.handles.lock().command_types.insert(service.to_owned(), names);
         }

@@ -35,7 +35,7 @@ impl Application {
             prepare: prepare::<S>,
             encode_response: encode_response::<S>,
             query: query::<S>,
-            is_canonical: S::Command::IS_CANONICAL,
+            is_canonical: S::Command::HOOKS.is_canonical,
         }
     }
 }
@@ -45,7 +45,7 @@ fn prepare<S: Service>(node: &AnyNode, caller: Caller, bytes: &Bytes) -> Result<
     if S::is_administrative(&command) {
         caller.require(Access::Administer)?;
     }
-    if S::Command::IS_CANONICAL {
+    if S::Command::HOOKS.is_canonical {
         return Ok(node::prepare_canonical::<S>(node, &command, bytes.clone()));
     }
     // Encoding it here fills in serde's defaults once for all replicas.

@@ -174,7 +174,7 @@ impl AnyApplier {
         batch: Vec<Committed>,
         slots: Vec<Option<Slot>>,
     ) -> Result<Answers, ApplyError> {
-        self.machine.apply(&mut self.state, batch, slots)
+        self.machine.apply_to_slots(&mut self.state, batch, slots)
     }
 
     #[cfg(feature = "typed")]
@@ -188,7 +188,7 @@ impl AnyApplier {
 
     /// Whether the next apply or read may wait for a disk.
     pub(crate) fn may_block(&mut self) -> bool {
-        self.is_on_disk() && self.machine.may_block()
+        self.machine.may_block()
     }
 
     pub(crate) fn read_threads(&mut self) -> usize {

@@ -44,17 +44,7 @@ impl AnyApplier {
             return Ok(Ok(from));
         }
         let context = current.with_application_version(to);
-        let machine = self.machine.as_trial();
-        let tried = match caught(|| machine.try_migrate(from + 1..=to, &context)) {
-            Ok(Some(tried)) => tried,
-            Err(panic) => Err(panic),
-            Ok(None) => {
-                let before = machine.snapshot_writer().into_bytes().map_err(ApplyError::database)?;
-                let tried = caught(|| machine.migrate(from + 1..=to, &context));
-                machine.restore_from(&mut &before[..]).map_err(ApplyError::machine)?;
-                tried
-            }
-        };
+        let tried = self.machine.try_migrate(from + 1..=to, &context)?;
         Ok(tried.map(|()| from))
     }
 

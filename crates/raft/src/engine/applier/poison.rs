@@ -8,7 +8,7 @@ use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use super::ApplyError;
+use super::error::ApplyError;
 use crate::storage::streams::POISON_FILE;
 use crate::storage::{SnapshotFiles, StorageError};
 use crate::types::entry::Index;

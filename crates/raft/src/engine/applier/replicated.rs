@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 
-use super::ApplyError;
 use super::drops::Drops;
-use super::machine::{AnyMachine, Facts};
+use super::error::ApplyError;
+use super::facts::Facts;
+use super::machine::AnyMachine;
 use super::poison::Poison;
 use super::session_file::SessionFile;
 use crate::engine::stamped::{Proposal, is_stamped, split_stamped};
@@ -47,9 +48,8 @@ pub(super) struct RequestId {
 }
 
 impl ApplyState {
-    pub(super) fn load(machine: &mut dyn AnyMachine) -> Result<Self, ApplyError> {
+    pub(super) fn load(machine: &mut dyn AnyMachine, facts: Facts) -> Result<Self, ApplyError> {
         let stored = machine.checkpoint().and_then(|checkpoint| Ok((checkpoint, machine.digest()?)));
-        let facts = machine.facts();
         let mut state = Self {
             checkpoint: Checkpoint::default(),
             session_file: SessionFile::default(),

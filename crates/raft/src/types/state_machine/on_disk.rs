@@ -6,6 +6,7 @@ use std::ops::{Deref, RangeInclusive};
 use bytes::{Buf, Bytes};
 use quorate_core::Schema;
 
+use super::hooks::MachineHooks;
 use super::{
     ApplyContext, Checkpoint, Command, Flush, ResponseCodec, RestoreError, SnapshotWriter, StateMachine,
 };
@@ -258,7 +259,7 @@ impl<T: DiskStateMachine> StateMachine for OnDisk<T> {
         self.0.schema()
     }
 
-    fn as_disk(&mut self) -> Option<&mut dyn DiskStateMachine<Command = T::Command, Response = T::Response>> {
-        Some(&mut self.0)
+    fn hooks() -> MachineHooks<Self> {
+        MachineHooks { database: |machine| Some(&mut machine.0), ..MachineHooks::PLAIN }
     }
 }

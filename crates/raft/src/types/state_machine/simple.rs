@@ -10,6 +10,7 @@ use quorate_transport::codec::{Codec, CodecError, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::hooks::MachineHooks;
 use super::{APPLYING, ApplyContext, ResponseCodec, RestoreError, SnapshotWriter, StateMachine, Unencodable};
 use crate::types::typed::{self, Typed};
 
@@ -120,23 +121,6 @@ impl<T: SerdeStateMachine> StateMachine for T {
         Ok(())
     }
 
-    fn restore_noting(
-        &mut self,
-        snapshot: &mut dyn io::Read,
-        dropped: &mut Dropped,
-    ) -> Result<(), RestoreError> {
-        let mut bytes = Vec::new();
-        snapshot.read_to_end(&mut bytes)?;
-        dropped.read_by(T::APPLICATION_VERSION);
-        let decode = |codec: SelfDescribing| {
-            let mut found = dropped.clone();
-            codec.decode_noting(&bytes, &mut found).map(|state| (state, found))
-        };
-        (*self, *dropped) =
-            at_any_depth(decode).map_err(|error| RestoreError(typed::explain(&error, &bytes)))?;
-        Ok(())
-    }
-
     fn schema(&self) -> Schema {
         T::SCHEMA
     }
@@ -187,16 +171,37 @@ impl<T: SerdeStateMachine> StateMachine for T {
         Some(tried.map_err(|error| format!("the state cannot be stored: {}", typed::cause(&error))))
     }
 
-    fn type_layout(&self) -> Option<u64> {
-        // A type may panic when it is inspected. A build that would then abort can avoid that with a
-        // lenient schema.
-        (cfg!(panic = "unwind") || T::SCHEMA.is_exact())
-            .then(|| SelfDescribing::layout::<T>(T::APPLICATION_VERSION))
-    }
-
     fn state_digest(&self) -> Option<u64> {
         at_any_depth(|codec| codec.digest(self)).ok()
     }
+
+    fn hooks() -> MachineHooks<Self> {
+        MachineHooks { restore_noting, type_layout, ..MachineHooks::PLAIN }
+    }
+}
+
+fn restore_noting<T: SerdeStateMachine>(
+    state: &mut T,
+    snapshot: &mut dyn io::Read,
+    dropped: &mut Dropped,
+) -> Result<(), RestoreError> {
+    let mut bytes = Vec::new();
+    snapshot.read_to_end(&mut bytes)?;
+    dropped.read_by(T::APPLICATION_VERSION);
+    let decode = |codec: SelfDescribing| {
+        let mut found = dropped.clone();
+        codec.decode_noting(&bytes, &mut found).map(|state| (state, found))
+    };
+    (*state, *dropped) =
+        at_any_depth(decode).map_err(|error| RestoreError(typed::explain(&error, &bytes)))?;
+    Ok(())
+}
+
+fn type_layout<T: SerdeStateMachine>(_: &T) -> Option<u64> {
+    // A type may panic when it is inspected. A build that would then abort can avoid that with a lenient
+    // schema.
+    (cfg!(panic = "unwind") || T::SCHEMA.is_exact())
+        .then(|| SelfDescribing::layout::<T>(T::APPLICATION_VERSION))
 }
 
 /// Writes an encoded state only if it decodes, because the log is compacted afterwards.
