@@ -98,7 +98,7 @@ async fn a_store_of_version_0_takes_only_both_limits() {
     let endpoint = Endpoint::builder(1.into(), 1.into()).bind("127.0.0.1:0").await.unwrap();
     let (seed, directory) = (endpoint.local_addr().to_owned(), tempfile::tempdir().unwrap());
     let mut config = Config::new(1).members([(1, &seed)]);
-    config.format_revision = 0;
+    config.withholds_version = true;
     let _member = Member::start(config, Memory::new(1), Arc::new(endpoint)).await.unwrap();
     let run =
         async |flags: &str| crate::run(directory.path(), &format!("limits {flags} --seed {seed}")).await;

@@ -243,7 +243,8 @@ async fn a_restored_store_keeps_its_version_and_its_jobs_run_although_it_is_full
 
 /// A store without an application version, as after an upgrade.
 async fn old_store(count: usize) -> TestCluster<quorate::kv::Member> {
-    let hold_back = |config: &mut quorate::cluster::Config| config.tune = |raft| raft.format_revision = 0;
+    let hold_back =
+        |config: &mut quorate::cluster::Config| config.tune = |raft| raft.withholds_version = true;
     TestCluster::start_with(count, hold_back, async |node: &Cluster| node.kv("kv").await)
         .await
         .expect("it starts")

@@ -51,7 +51,6 @@ mod versions;
 mod vocabularies;
 
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::Fingerprint;
@@ -75,6 +74,7 @@ pub use self::interface::{
 };
 #[cfg(feature = "driver")]
 pub(crate) use self::seeded::{Formation, Overview};
+#[cfg(feature = "driver")]
 pub(crate) use self::setup::Setup;
 pub use self::stamped::Proposal;
 #[cfg(feature = "driver")]
@@ -169,7 +169,6 @@ pub struct Engine {
     state: State,
     consensus: Consensus,
     parts: Parts,
-    setup: Arc<Setup>,
 }
 
 impl Engine {
@@ -404,7 +403,7 @@ impl Core for Engine {
         if let Input::Propose { .. } | Input::Read { .. } | Input::Admin { .. } = input {
             self.wake(Wake::AndTellLeader);
         }
-        let Self { state, consensus, parts, .. } = self;
+        let Self { state, consensus, parts } = self;
         match input {
             _ if state.is_stopped() => {}
             Input::Deadline if parts.sleep.is_asleep() => {}

@@ -75,7 +75,7 @@ async fn a_merge_grows_its_pages_in_spite_of_long_round_trips() {
 async fn a_split_that_copies_finishes_on_a_link_that_is_too_slow_for_whole_pages() {
     let cluster = ShardedCluster::new(3, |config| {
         (config.hot_spots.split_bytes, config.hot_spots.merge_bytes) = (1 << 20, 0);
-        config.raft.format_revision = 0;
+        config.raft.withholds_version = true;
     })
     .await;
     cluster.client.propose("z", Command::Pad(60_000)).await.unwrap();

@@ -2,6 +2,7 @@
 //! [`consensus`](super::consensus).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use quorate_core::{NodeId, StoreId};
 
@@ -61,10 +62,12 @@ pub(super) struct Parts {
     pub(super) sleep: Sleep,
     /// Removes stored bincode data.
     pub(super) conversion: Conversion,
+    /// What these parts were made from.
+    pub(super) setup: Arc<Setup>,
 }
 
 impl Parts {
-    pub(super) fn new(state: &State, setup: &Setup, has_log: bool) -> Self {
+    pub(super) fn new(state: &State, setup: Arc<Setup>, has_log: bool) -> Self {
         Self {
             proposals: Proposals::new(setup.is_bincode.is_some()),
             admin: Admin::default(),
@@ -80,6 +83,7 @@ impl Parts {
             repairs: Repairs::new(setup.can_replace_log),
             sleep: Sleep::default(),
             conversion: Conversion::new(setup.is_bincode),
+            setup,
         }
     }
 

@@ -283,7 +283,7 @@ impl Engine {
         let old = match Self::from_log(
             state.config.clone(),
             recovered,
-            self.setup.clone(),
+            self.parts.setup.clone(),
             boot,
             seed,
             state.now,

@@ -80,7 +80,7 @@ impl Engine {
         let has_log = recovered.last > 0;
         let mut state = State::new(config, recovered, setup.driver, boot, seed, now)?;
         let consensus = Consensus::new(&mut state);
-        let mut parts = Parts::new(&state, &setup, has_log);
+        let mut parts = Parts::new(&state, setup, has_log);
         if state.identity().disputed {
             parts.repairs.activate();
         }
@@ -105,7 +105,7 @@ impl Engine {
         for (node, address) in state.config.addresses.clone() {
             state.set_address(node, 0, &address);
         }
-        Ok(Self { state, consensus, parts, setup })
+        Ok(Self { state, consensus, parts })
     }
 
     /// Checks that the state machine belongs to the log, and continues after its checkpoint or in quarantine.

@@ -60,7 +60,7 @@ impl Versions {
     pub(super) fn declared(&self, state: &State) -> u32 {
         let own = self.application_version;
         let is_proven = self.replaying.is_none() && self.trial == Trial::Passed;
-        if is_proven || state.log.last() == 0 {
+        if (is_proven || state.log.last() == 0) && !state.config.withholds_version {
             own
         } else {
             own.min(state.configuration().application_version())
@@ -93,7 +93,9 @@ impl Versions {
     pub(super) fn is_ahead_of_cluster(&self, state: &State) -> bool {
         let current = state.configuration();
         match current.revision {
-            Some(revision) => self.application_version > revision.application,
+            Some(revision) => {
+                self.application_version > revision.application && !state.config.withholds_version
+            }
             None => current.has_instance(),
         }
     }

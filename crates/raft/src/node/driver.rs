@@ -40,10 +40,12 @@ pub(crate) use self::start::{Opened, start};
 pub(crate) use self::upgrade::Findings;
 use self::work::{AdminReply, Job, Replies, Waiting};
 pub(crate) use self::work::{Pending, Quota, ReadJob, ReadLimit, Reply, Request, ViewUse};
-use crate::engine::io::{Committed, ProposalId, ReadId};
 use crate::engine::status::Availability;
 use crate::engine::tasks::{HealStep, SnapshotTask, Task};
-use crate::engine::{AdminRequest, EncodedCommand, Engine, Event, Input, Output, Snapshots, deferral};
+use crate::engine::{
+    AdminRequest, Committed, EncodedCommand, Engine, Event, Input, Output, ProposalId, ReadId, Snapshots,
+    deferral,
+};
 use crate::node::feed::buffer::Buffer;
 use crate::node::links::{Links, addresses};
 use crate::node::logging::log;

@@ -123,6 +123,10 @@ pub struct Config {
     /// nodes. Off by default: the leader commits the version once all members have declared it.
     #[doc(alias("finalize", "preserve_downgrade_option"))]
     pub manual_version_commit: bool,
+    /// Has the node declare no newer application version than its cluster has, as a member with an older
+    /// program does. It is for the tests of `quorate-kv`, `quorate-sharded` and `quorate::Cluster`.
+    #[doc(hidden)]
+    pub withholds_version: bool,
     /// The largest configuration that the messages and the storage can hold.
     pub(crate) configuration_bytes_max: usize,
     /// The largest command that the messages and the storage can hold.
@@ -300,6 +304,7 @@ impl Config {
             promote_replaced_disks: true,
             change_timeout: Duration::from_secs(60),
             manual_version_commit: false,
+            withholds_version: false,
             configuration_bytes_max: 15 << 10,
             entry_bytes_max: usize::MAX,
             election_timeout_min: Duration::from_millis(300),

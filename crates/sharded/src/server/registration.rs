@@ -113,11 +113,10 @@ impl Shared {
         let command = || Entry::new(Command::Recovery(recovery::Command::Metadata(id)));
         match self.metadata.propose(command()).await {
             // No node of release 0.1.2 is left to wait for.
-            Err(error @ ProposeError::VersionRequired { .. }) if self.config.raft.format_revision > 0 => {
+            Err(error @ ProposeError::VersionRequired { .. }) => {
                 self.metadata.commit_version(RECOVERY_VERSION).await?;
                 Err(error.into())
             }
-            Err(ProposeError::VersionRequired { .. }) => Ok(()),
             result => Ok(result??),
         }
     }

@@ -224,7 +224,6 @@ impl Checkable for Config {
             ..
         } = self;
         InvalidConfig::require(raft.seed.is_some(), "raft.seed", &raft.seed, "a seed")?;
-        InvalidConfig::require(raft.format_version == 2, "raft.format_version", raft.format_version, "2")?;
         InvalidConfig::require((1..=15).contains(replicas), "replicas", replicas, "1 to 15")?;
         InvalidConfig::require(!interval.is_zero(), "interval", interval, "above zero")?;
         InvalidConfig::require(down_after >= interval, "down_after", down_after, "at least `interval`")?;

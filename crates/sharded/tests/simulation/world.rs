@@ -50,9 +50,9 @@ impl World {
         config.raft.snapshot_keep_entries = 0;
         config.hot_spots.split_bytes = swarm.pick("range_bytes", &[600, 600, 350]);
         config.page_bytes = swarm.pick("page_bytes", &[1 << 16, 400]);
-        // Without format 2.1, splits copy their keys as in release 0.1.2.
-        (config.raft.format_revision, config.remote_admin) =
-            (swarm.pick("format_revision", &[1, 1, 1, 0]), true);
+        // At application version 0, splits copy their keys.
+        (config.raft.withholds_version, config.remote_admin) =
+            (swarm.pick("withholds_version", &[false, false, false, true]), true);
         if is_impatient {
             (config.down_after, config.dead_after) = (ms(150), ms(200));
         }
@@ -87,9 +87,9 @@ impl World {
         self.checks_ownership.store(true, Relaxed);
     }
 
-    /// Whether all nodes have the formats of this release.
+    /// Whether all nodes declare their versions.
     pub(super) fn can_recover(&self) -> bool {
-        self.config.lock().unwrap().raft.format_revision > 0
+        !self.config.lock().unwrap().raft.withholds_version
     }
 
     /// Whether half of the metadata group's voters are dead, by a live node's log. Two deaths suffice while
@@ -200,7 +200,7 @@ impl Program for Service {
         let process = Arc::new(Process { transport: boot.transport.clone(), log, server: Mutex::default() });
         let (mut config, is_upgraded) =
             (world.config.lock().unwrap().clone(), world.upgraded.lock().unwrap().contains(&node));
-        config.raft.format_revision |= u8::from(is_upgraded);
+        config.raft.withholds_version &= !is_upgraded;
         (config.raft.node, config.simulation_seed) = (node, Some(boot.seed));
         let this = process.clone();
         boot.spawn(async move {

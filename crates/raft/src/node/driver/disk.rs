@@ -12,9 +12,8 @@ use tokio::sync::oneshot;
 
 use super::RaftHost;
 use super::monitor::Monitor;
-use crate::engine::io::{Input, LoadRequest};
 use crate::engine::tasks::HealStep;
-use crate::engine::{ApplyError, Input, SnapshotReader, SnapshotTask, Snapshots};
+use crate::engine::{ApplyError, Input, LoadRequest, SnapshotReader, SnapshotTask, Snapshots};
 use crate::node::links::Links;
 use crate::node::stop::StopReason;
 use crate::storage::{Damage, Maintenance, SnapshotMeta, Storage, StorageError, Write, WriteId};

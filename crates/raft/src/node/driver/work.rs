@@ -8,9 +8,8 @@ use quorate_core::Time;
 use tokio::sync::oneshot;
 
 use super::seed::SeedRequest;
-use crate::engine::io::Committed;
 use crate::engine::{
-    AdminRequest, Answer, ApplyError, EncodedCommand, History, Input, Priority, ReadLevel, Slot,
+    AdminRequest, Answer, ApplyError, Committed, EncodedCommand, History, Input, Priority, ReadLevel, Slot,
     SnapshotReader, SnapshotView,
 };
 use crate::node::stop::StopReason;

@@ -22,7 +22,7 @@ serde_config! {
     struct File for Config except {
         node: _, bootstrap: _, addresses: _,
         service: _, bootstrap_ban: _, repeated: _, grows: _, campaigns_first: _,
-        configuration_bytes_max: _, entry_bytes_max: _,
+        configuration_bytes_max: _, entry_bytes_max: _, withholds_version: _,
     } extra {
         node: Option<NodeId>,
         members: Option<Vec<Member>>,

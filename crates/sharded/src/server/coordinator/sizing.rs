@@ -7,7 +7,7 @@ use crate::server::Shared;
 use crate::state::metadata::{Command, Metadata, RECOVERY_VERSION, RESIZE_VERSION};
 
 pub(super) async fn follow_size(server: &Shared) -> Result<(), BoxError> {
-    if server.config.managed.is_none() || server.config.raft.format_revision == 0 {
+    if server.config.managed.is_none() {
         return Ok(());
     }
     // A commit needs all members, so it cannot wait until a node has stopped for its removal.
