@@ -160,10 +160,6 @@ impl Replica {
                     self.pending.iter().for_each(|write| stored.write(write));
                     let mut entries = stored.log;
                     entries.retain(|entry| (request.from..request.to).contains(&entry.id.index));
-                    // The limit of a scope is either one entry or all.
-                    if request.max_bytes <= 1 {
-                        entries.truncate(1);
-                    }
                     self.raft.handle(now, Input::Loaded { request, entries });
                 }
                 _ => {}

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use quorate_raft::engine::{Checkpoint, Proposal};
+use quorate_raft::engine::Proposal;
 use quorate_raft::error::Outcome;
 use quorate_raft::session::SessionId;
 use quorate_raft::state_machine::Bytes;
+use quorate_raft::state_machine::Checkpoint;
 use quorate_raft::{ApplyContext, Config, ProposeError, SerdeStateMachine};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_core::{Fingerprint, Rng};
-use quorate_raft::engine::Checkpoint;
+use quorate_raft::state_machine::Checkpoint;
 use quorate_raft::state_machine::hooks::MachineHooks;
 use quorate_raft::state_machine::{
     CommandError, DiskStateMachine, ResponseCodec, RestoreError, SnapshotWriter,

@@ -3,7 +3,6 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 use quorate_raft::engine::Envelope;
-use quorate_raft::wire;
 use quorate_raft::wire::Payload;
 
 /// A host's outgoing links, each with limited bandwidth and a bounded queue.

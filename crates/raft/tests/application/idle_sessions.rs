@@ -4,7 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use proptest::prelude::*;
-use quorate_raft::engine::Checkpoint;
+use quorate_raft::state_machine::Checkpoint;
 use quorate_raft::state_machine::{Bytes, Command, DiskStateMachine, OnDisk, ResponseCodec, SnapshotWriter};
 use quorate_raft::{ApplyContext, ProposeError};
 use tokio::task::JoinSet;

@@ -193,7 +193,7 @@ fn a_drift_bound_out_of_range_is_refused() {
     config.lease_drift_ppm = Some(250_001);
     assert_eq!(
         config.check().unwrap_err().to_string(),
-        "lease_drift_ppm: must be at most 250000, but is 250001"
+        "invalid config: `lease_drift_ppm` is 250001; allowed: at most 250000"
     );
 }
 
