@@ -66,7 +66,6 @@ pub use self::applier::{Answer, Applier, ApplyError, SnapshotView};
 #[cfg(feature = "driver")]
 pub(crate) use self::applier::{Answers, Slot, panic_text, recorded_poison};
 pub use self::command::EncodedCommand;
-#[cfg(feature = "driver")]
 pub(crate) use self::command::Priority;
 pub(crate) use self::event::{Event, RoleKind};
 pub use self::interface::{

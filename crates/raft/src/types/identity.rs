@@ -18,6 +18,7 @@ impl Instance {
     }
 
     /// For a cluster that began in format 1.
+    #[cfg(feature = "driver")]
     pub(crate) fn upgraded(hash: u64) -> Self {
         Self(NonZeroU64::MIN | hash | Self::UPGRADED)
     }
