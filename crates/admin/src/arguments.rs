@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, Parser, Subcommand};
 use quorate_net::{ClusterId, NodeId};
+use quorate_operator::layout::group_of;
 use quorate_raft::storage::EntryId;
 
 /// Administers a `quorate::Cluster`, a Raft cluster whose members allow it with `ServerConfig::with_admin`,
