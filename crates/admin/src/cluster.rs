@@ -10,7 +10,6 @@ pub(crate) mod status;
 
 use std::time::Duration;
 
-use quorate_raft::client::ClientError;
 use tokio::time::Instant;
 
 use self::nodes::Nodes;

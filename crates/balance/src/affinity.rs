@@ -110,8 +110,7 @@ fn score(key: KeyHash, id: NodeId) -> f32 {
 }
 
 const POINTS_PER_WEIGHT: f64 = 160.0;
-/// About 8 MB of points. Version 0.1.1 gives all their points to backends up to this weight, and must agree
-/// with us.
+/// About 8 MB of points. Backends up to this weight get all their points, which each release must agree on.
 const RING_WEIGHT_MAX: u32 = 3_276;
 /// About 128 MB.
 const POINTS_MAX: f64 = (1 << 23) as f64;

@@ -308,7 +308,8 @@ impl SelfDescribing {
     }
 
     /// Marks a value as written by an application version that is not committed yet. The result decodes to
-    /// the same value. A member of release 0.1.5 needs the mark to ignore a new field. Returns `None` for a value without names, which needs no mark.
+    /// the same value. A member of the previous release needs the mark to ignore a new field.
+    /// Returns `None` for a value without names, which needs no mark.
     #[doc(hidden)]
     pub fn mark_as_newer(bytes: &[u8]) -> Option<Vec<u8>> {
         token::mark(bytes)

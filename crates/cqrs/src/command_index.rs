@@ -109,7 +109,7 @@ pub(crate) fn digest(stream: &StreamId, id: &str) -> String {
     format!("{DIGEST_PREFIX}{hex}")
 }
 
-/// The marker's key in the index of plain IDs, which release 0.1.2 writes to any store.
+/// The marker's key in the index of plain IDs, which any older store may have.
 pub(crate) fn marker_key(stream: &StreamId) -> String {
     versioned_marker_key(1, stream)
 }

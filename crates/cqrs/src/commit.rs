@@ -57,7 +57,7 @@ pub struct Commit {
     body: Arc<Body>,
 }
 
-/// Release 0.1.1 ignores unknown fields, so an optional one needs no new format version.
+/// A reader ignores unknown fields, so an optional one needs no new format version.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Body {
     format: u32,
@@ -138,7 +138,7 @@ impl Commit {
     }
 
     pub(crate) fn checked_and_timed(self) -> Result<Self, Error> {
-        // The time does not count towards the limit, so that what release 0.1.1 accepted still fits.
+        // The time does not count towards the limit, so that a commit from before that field still fits.
         crate::store::check_size(&self.to_bytes())?;
         #[expect(clippy::disallowed_methods, reason = "the time is only recorded; nothing is decided by it")]
         Ok(self.or_time(SystemTime::now()))
@@ -215,7 +215,7 @@ impl Commit {
     /// When the commit was appended, by the writer's wall clock, to the microsecond.
     ///
     /// Clocks differ and can step back, so order commits by [`position`](Self::position). A commit that
-    /// release 0.1.1 wrote has no time, unless its backend [supplies one](Self::or_time).
+    /// an early release wrote has no time, unless its backend [supplies one](Self::or_time).
     #[doc(alias("timestamp", "created_at"))]
     pub fn time(&self) -> Option<SystemTime> {
         UNIX_EPOCH.checked_add(Duration::from_micros(self.body.time_us?))

@@ -305,7 +305,7 @@ struct Snapshot {
     schema_version: u32,
     last: StoredCheckpoint,
     command_ids: VecDeque<String>,
-    /// Release 0.1.2 leaves out the IDs from before an erasure.
+    /// An older snapshot leaves out the IDs from before an erasure.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_erased_ids: bool,
     state: Box<RawValue>,

@@ -237,7 +237,7 @@ impl Run {
 fn explain(error: &CallError) -> String {
     match error {
         CallError::Remote(status) if status.code() == StatusCode::Unsupported => {
-            "it has started no service with a seed, or runs release 0.1.5 or earlier".to_owned()
+            "it has started no service with a seed, or has yet to be upgraded".to_owned()
         }
         error => error.to_string(),
     }

@@ -168,8 +168,8 @@ pub struct Config {
     /// The longest delay before a retry. Default: 5 s.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub backoff_max: Duration,
-    /// Whether a failing step can be overtaken and set aside. Both need format version 2 of the catalog, so
-    /// turn this off while release 0.1.1 runs one of its replicas. Default: on.
+    /// Whether a failing step can be overtaken and set aside. Both need format version 2 of the catalog.
+    /// Default: on.
     pub set_aside: bool,
 }
 

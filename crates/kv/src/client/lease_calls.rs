@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use quorate_raft::client::ClientError;
-
 use crate::types::lease_info::LeaseInfo;
 use crate::types::message::{Command, Query, Reply, unexpected};
 use crate::{Error, Kv, Lease, LeaseId};

@@ -249,7 +249,7 @@ impl RemoteGroup {
         found(info.await)?.ok_or_else(|| missing(&self.topic, &self.name))
     }
 
-    /// Release 0.1.1 resets the side stream's subjects, so this uses one of those. No group name has a `~`.
+    /// An existing side stream has fixed subjects, so this uses one of those. No group name has a `~`.
     fn attempts_subject(&self, sequence: u64) -> String {
         format!("{}~{sequence}", self.side_subject("dropped"))
     }

@@ -38,7 +38,7 @@ const VARIABLES: [(&str, &str); 19] = [
     ("history_age", "QUORATE_HISTORY_AGE"),
 ];
 
-/// The fields of release 0.1.5 that `init` has replaced. A config that has them still loads.
+/// The fields that `init` has replaced. A config that has them still loads.
 const RETIRED: [(&str, &str); 2] = [("await_restore", "QUORATE_AWAIT_RESTORE"), ("adding", "QUORATE_ADDING")];
 
 impl Config {

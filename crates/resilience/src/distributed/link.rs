@@ -130,7 +130,7 @@ impl Link {
         };
         let bytes = match self.transport.call(node, message(limiter, request.encode(), lane)).await {
             Ok(bytes) => bytes,
-            // Release 0.1.5 refuses a ping, which shows as well that it is reachable.
+            // The previous release refuses a ping, which shows as well that it is reachable.
             Err(CallError::Remote(status))
                 if request.action == Action::Ping && status.code() == StatusCode::Rejected =>
             {

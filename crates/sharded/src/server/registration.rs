@@ -112,7 +112,6 @@ impl Shared {
         let Some(id) = self.metadata.recovery_id().await else { return Ok(()) };
         let command = || Entry::new(Command::Recovery(recovery::Command::Metadata(id)));
         match self.metadata.propose(command()).await {
-            // No node of release 0.1.2 is left to wait for.
             Err(error @ ProposeError::VersionRequired { .. }) => {
                 self.metadata.commit_version(RECOVERY_VERSION).await?;
                 Err(error.into())

@@ -1,4 +1,4 @@
-//! The messages that move buckets between nodes and confirm a majority, in version 2. Release 0.1.5 refuses
+//! The messages that move buckets between nodes and confirm a majority, in version 2. The previous release refuses
 //! a ping, which is request 4.
 //!
 //! ```text

@@ -77,5 +77,5 @@ impl QuorumSettings {
     }
 }
 
-/// Release 0.1.5 stopped at this number, so an upgrade copies nothing.
+/// The previous release stopped at this number, so an upgrade copies nothing.
 const AUTOMATIC_REPLICAS_MAX: u8 = 3;
