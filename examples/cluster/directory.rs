@@ -146,7 +146,9 @@ impl Directory {
     fn convert_logs(&self) -> Result<(), DirectoryError> {
         let existing = (1..=self.nodes).filter(|id| self.node(*id).is_dir());
         match convert_format_1(existing.filter_map(|id| Some((id, Log::open(self.node(id)).ok()?)))) {
-            Ok(_) | Err(ConvertError::Empty) => Ok(()),
+            // The saved checksum ends these attempts, so that a node that was left out cannot block the others.
+            Ok(_) => self.save(),
+            Err(ConvertError::Empty) => Ok(()),
             Err(error) => Err(DirectoryError::Conversion(error)),
         }
     }

@@ -260,3 +260,33 @@ async fn a_read_token_outlives_the_conversion() {
     assert_serves(&mut group, &[1, 2, 3], "abcd+").await;
     assert_eq!(group[2].sequential_read(&mut token, |journal| journal.0.len()).await, Ok(5));
 }
+
+#[test]
+fn the_followers_of_two_groups_make_no_majority() {
+    let (group, other) = (unequal_logs(20), unequal_logs(21));
+    // After a single election, a follower has heard only its leader.
+    for disk in [&group.disks[&2], &other.disks[&3]] {
+        edit_hard_state(disk, |hard| hard.stores.retain(|node, _| node.get() == 1));
+    }
+    let result = convert_format_1([(2, open(&group.disks[&2])), (3, open(&other.disks[&3]))]);
+    assert!(matches!(result, Err(ConvertError::Mismatch { .. })), "{result:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_interrupted_conversion_resumes_neither_on_a_minority_nor_after_the_others_have_run() {
+    let log = || vec![(1, command("a"))];
+    let mut group = format_1_group::<Journal>(22, [log(), log(), log()]);
+    let untouched = group.disks[&2].fork(0);
+    convert(&group, &[2, 3]).unwrap();
+    group.disks.insert(2, untouched);
+    assert!(matches!(convert(&group, &[3]), Err(ConvertError::NoMajority { given: 1, needed: 2, .. })));
+
+    let entry = Entry { id: EntryId::new(1, 3), payload: EntryPayload::Command(command("b")) };
+    for id in [1, 2] {
+        write(&group.disks[&id], Write { entries: vec![entry.clone()], ..Write::default() });
+    }
+    let error = convert(&group, &[2, 3]).unwrap_err();
+    assert!(error.to_string().contains("node 2 has run since"), "{error}");
+    convert(&group, &[1, 2]).unwrap();
+    assert_serves(&mut group, &[1, 2], "ab+").await;
+}

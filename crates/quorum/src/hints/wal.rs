@@ -1,14 +1,16 @@
 //! Imports the hints of a write-ahead log into the storage.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 
+use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId, Outcome};
 use quorate_storage::{KeyspaceId, Storage, StorageError};
 use quorate_wal::disk::{Directory, Disk};
 use quorate_wal::{Error, Log};
 
+use super::Hint;
 use super::stored::StoredHints;
 
 /// The write-ahead log in which a node has kept its hints, to be imported into its storage. Pass it to
@@ -74,19 +76,32 @@ fn import<D: Disk>(
         return Ok(());
     }
     let (mut stored, entries) = StoredHints::open(storage, keyspace)?;
+    let time = |hint: &Bytes| Hint::decode(hint).ok().map(|hint| hint.at);
+    let newest = BTreeMap::from_iter(entries.iter().map(|(owner, _, hint)| (*owner, time(hint))));
     // An interrupted import may have copied some of the hints.
     let copied = BTreeSet::from_iter(entries.into_iter().map(|(owner, _, hint)| (owner, hint)));
     for stream in &streams {
         let owner = NodeId::new(stream.get());
         let mut range = log.range(*stream);
+        let first = range.start;
         while !range.is_empty() {
             let page = log.read(*stream, range.start, range.end, PAGE_BYTES);
             let page = page.map_err(|error| failed("reading", &error, Outcome::NotDone))?;
             range.start = page.last().map_or(range.end, |(index, _)| index + 1);
-            for (_, hint) in page {
-                if !copied.contains(&(owner, hint.clone())) {
-                    stored.append(owner, stored.end(owner).unwrap_or(0), hint);
+            for (index, hint) in page {
+                if copied.contains(&(owner, hint.clone())) {
+                    continue;
                 }
+                // A hint expires no later than the hints after it.
+                if index == first && time(&hint).is_some_and(|at| Some(&Some(at)) < newest.get(&owner)) {
+                    let reason = NEWER_HINTS.to_owned();
+                    return Err(StorageError::Failed {
+                        doing: "importing hints",
+                        reason,
+                        outcome: Outcome::NotDone,
+                    });
+                }
+                stored.append(owner, stored.end(owner).unwrap_or(0), hint);
             }
             stored.flush(storage)?;
         }
@@ -117,9 +132,11 @@ const CLUSTER: &str = "cluster";
 /// About how many bytes of hints share one write.
 const PAGE_BYTES: usize = 1 << 20;
 
+const NEWER_HINTS: &str = "the storage has newer hints, which would expire with the log's; start without the log until \
+                           `Progress::hints_queued` is 0";
+
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use quorate_core::StoreId;
     use quorate_storage::SimulatedStorage;
     use quorate_wal::simulated::CrashFates;
@@ -155,6 +172,25 @@ mod tests {
         stored.append(NodeId::new(1), 40, "earlier".into());
         stored.flush(&mut storage).and_then(|()| storage.sync()).unwrap();
         (disk, storage)
+    }
+
+    #[test]
+    fn older_hints_are_not_imported_behind_newer_ones() {
+        let hint = |millis| {
+            let key = quorate_storage::Key::new(KEYSPACE, "k");
+            Hint { at: quorate_core::Time::from_millis(millis), key, record: "record".into() }.encode()
+        };
+        let mut log = open(&SimulatedDisk::new(1));
+        log.append(StreamId::new(1), 0, &hint(1)).unwrap();
+        log.commit().unwrap();
+        let mut storage = SimulatedStorage::new(StoreId::new(1));
+        let (mut stored, _) = StoredHints::open(&mut storage, KEYSPACE).unwrap();
+        stored.append(NodeId::new(1), 0, hint(2));
+        stored.flush(&mut storage).unwrap();
+
+        let error = import(&mut log, &mut storage, KEYSPACE).unwrap_err();
+        assert!(error.to_string().contains("newer hints"), "{error}");
+        assert_eq!(log.range(StreamId::new(1)), 0..1);
     }
 
     /// Imports, loses all that was not synced, and checks that the storage alone has each hint once.

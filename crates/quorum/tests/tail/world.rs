@@ -60,7 +60,8 @@ pub(crate) struct World {
 pub(crate) fn latencies(ask: AskFirst, writes: bool, count: usize) -> Vec<Duration> {
     // The whole round-trip delay is applied to the response.
     let delay = |message: &Message, rng: &mut Rng| {
-        if crate::cluster::is_reply(&message.encode()) { answer_time(rng) } else { Duration::ZERO }
+        let is_reply = message.encode()[1] == REPLY;
+        if is_reply { answer_time(rng) } else { Duration::ZERO }
     };
     let mut world = World::found(NODES, ask, delay);
     let all: Vec<Member> = (1..=NODES).map(|node| Member::new(NodeId::new(node))).collect();
@@ -194,3 +195,6 @@ impl World {
         }
     }
 }
+
+/// The kind in the second byte of a reply.
+const REPLY: u8 = 2;

@@ -263,6 +263,6 @@ const SCALE: u128 = 1 << 32;
 
 impl<T> fmt::Debug for FairQueue<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "FairQueue({} entries, {} tenants)", self.len, self.tenants())
+        write!(f, "FairQueue({} entries, {} tenants)", self.len, self.tenants.len())
     }
 }

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use quorate_operator::report::{JobReport, JobResult};
 use quorate_operator::status::{
-    ClusterStatus, Finding, JobStatus, NodeState, NodeStatus, ReplicaStatus, ServiceStatus, State, WorkStatus,
+    ClusterStatus, Finding, JobStatus, NodeStatus, ReplicaStatus, ServiceStatus, State, WorkStatus,
 };
 
 use super::assessment::{Assessment, Node, Service};

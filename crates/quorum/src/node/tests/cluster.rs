@@ -511,13 +511,8 @@ pub(crate) fn is_write(bytes: &[u8]) -> bool {
     bytes[1] == REQUEST && bytes[63] == 4
 }
 
-pub(crate) fn is_reply(bytes: &[u8]) -> bool {
-    bytes[1] == REPLY
-}
-
-/// The kinds in a message's second byte.
+/// The kind in a request's second byte.
 const REQUEST: u8 = 1;
-const REPLY: u8 = 2;
 
 pub(crate) const CAUSAL: KeyspaceId = KeyspaceId::new(1);
 pub(crate) const LATEST: KeyspaceId = KeyspaceId::new(2);

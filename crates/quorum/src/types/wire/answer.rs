@@ -41,12 +41,12 @@ pub(super) fn encode<'a>(answer: &'a Answer, writer: &mut Writer<'a>) {
             writer.head.put_u8(8);
             writer.head.put_u64_le(stamp.as_u64());
             let nanos = u64::try_from(held.as_nanos()).unwrap_or(u64::MAX);
-            writer.head.put_u64_le(if nanos == CATCHING_UP { 0 } else { nanos });
+            writer.head.put_u64_le(nanos.min(CATCHING_UP - 1));
         }
         Answer::CatchingUp { later } => {
             writer.head.put_u8(8);
             writer.head.put_u64_le(later.map_or(0, HybridStamp::as_u64));
-            writer.head.put_u64_le(CATCHING_UP);
+            writer.head.put_u64_le(if later.is_some() { CATCHING_UP } else { 0 });
         }
         Answer::Refused(refusal) => {
             writer.head.put_u8(7);
@@ -71,7 +71,7 @@ pub(super) fn decode(reader: &mut Reader) -> Result<Answer, WireError> {
         6 => Answer::Outbid(Ordinal::decode(reader)?),
         7 => Answer::Refused(decode_refusal(reader.u8()?, reader.u8()?)?),
         8 => match (reader.u64()?, reader.u64()?) {
-            (0, CATCHING_UP) => Answer::CatchingUp { later: None },
+            (0, 0) => Answer::CatchingUp { later: None },
             (stamp, CATCHING_UP) => Answer::CatchingUp { later: Some(HybridStamp::from_u64(stamp)) },
             (stamp, nanos) => {
                 Answer::Later { stamp: HybridStamp::from_u64(stamp), held: Duration::from_nanos(nanos) }
@@ -129,6 +129,7 @@ pub(crate) fn decode_refusal(reason: u8, manner: u8) -> Result<Refusal, WireErro
     })
 }
 
-/// The age in nanoseconds that marks [`Answer::CatchingUp`]. A coordinator of the previous release accepts no
-/// new kind of answer, and takes a later value of this age for an acknowledgement.
-const CATCHING_UP: u64 = 1;
+/// A coordinator of the previous release accepts no new kind of answer, so [`Answer::CatchingUp`] travels as a
+/// later value. With this age in nanoseconds, that coordinator writes again. A stored write has the timestamp
+/// and the age zero, which it takes for an acknowledgement.
+const CATCHING_UP: u64 = u64::MAX;

@@ -139,15 +139,15 @@ fn the_layout_is_frozen() {
     assert_eq!(measured, FROZEN, "\n{}\n", text.join("\n"));
 }
 
-/// The previous release decodes it as a later value, and counts that as an acknowledgement.
+/// The previous release decodes it as a later value, and writes again if that is older than its write.
 #[test]
-fn a_replica_that_catches_up_answers_with_a_later_value_of_one_nanosecond() {
+fn a_replica_that_catches_up_answers_in_the_layout_of_a_later_value() {
     let (_, mut message) = samples().into_iter().find(|(name, _)| *name == "later").unwrap();
     let Body::Reply { call, .. } = message.body else { panic!("a reply") };
-    for (later, stamp) in [(None, 0u64), (Some(HybridStamp::from_u64(11)), 11)] {
+    for (later, stamp, age) in [(None, 0u64, 0), (Some(HybridStamp::from_u64(11)), 11, u64::MAX)] {
         message.body = Body::Reply { call, answer: Answer::CatchingUp { later } };
         let whole = message.encode();
-        assert_eq!(whole[54..], [&[8][..], &stamp.to_le_bytes(), &1u64.to_le_bytes()].concat());
+        assert_eq!(whole[54..], [&[8][..], &stamp.to_le_bytes(), &age.to_le_bytes()].concat());
         assert_eq!(Message::decode(whole).unwrap(), message);
     }
 }

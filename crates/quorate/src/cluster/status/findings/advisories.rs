@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use quorate_operator::report::{JobReport, JobResult};
-use quorate_operator::status::NodeState;
 
 use super::{Cause, Draft, SERVICES, name_nodes};
 use crate::cluster::status::assessment::{Assessment, Node, Service};

@@ -188,6 +188,13 @@ impl Replica {
         self.recovered.snapshot_beyond_log().unwrap_or(self.recovered.last_logged())
     }
 
+    /// The entry before its latest configuration. If that entry was discarded, the term may be a later one.
+    fn last_before_configuration(&self) -> EntryId {
+        let index = self.configuration.version.saturating_sub(1);
+        let run = self.recovered.terms.iter().rfind(|run| run.first <= index);
+        EntryId::new(run.map_or(self.recovered.before_first.term, |run| run.term), index)
+    }
+
     /// Whether it has voted and acknowledged entries. A disk that has replaced another has not.
     fn has_vote(&self) -> bool {
         self.recovered.hard_state.standing == Standing::Voter
@@ -249,7 +256,10 @@ fn check_same_group(replicas: &[Replica]) -> Result<(), ConvertError> {
         for peer in replicas {
             let known = peer.recovered.hard_state.stores.get(&replica.node());
             let is_unknown = replica.has_vote() && known.is_some_and(|known| *known != replica.store());
-            if is_unknown || peer.configuration.voters != replica.configuration.voters {
+            let stores = |it: &Replica, node: &NodeId| it.recovered.hard_state.stores.get(node).copied();
+            let differs = |node| stores(replica, node).zip(stores(peer, node)).is_some_and(|(a, b)| a != b);
+            let knows_others = replica.recovered.hard_state.stores.keys().any(differs);
+            if is_unknown || knows_others || peer.configuration.voters != replica.configuration.voters {
                 return Err(replica.mismatch(format!(
                     "is not from the same group as that of node {}; check the IDs, or leave the wrong one out",
                     peer.node()
@@ -262,11 +272,19 @@ fn check_same_group(replicas: &[Replica]) -> Result<(), ConvertError> {
 
 /// Checks that each storage is part of the conversion whose configuration `latest` has.
 fn check_resumption(latest: &Replica, replicas: &[Replica]) -> Result<(), ConvertError> {
-    let Configuration { instance, format_1_stores, .. } = &latest.configuration;
+    let configuration = &latest.configuration;
+    let Configuration { instance, format_1_stores, .. } = configuration;
     for replica in replicas {
+        let is_part = format_1_stores.get(replica.node()) == Some(&Some(replica.store()));
         let fits = if is_format_1(&replica.recovered) {
-            format_1_stores.get(replica.node()) == Some(&Some(replica.store()))
-                && replica.last() < latest.last()
+            // The members that were still in format 1 may have committed entries since.
+            if is_part && replica.has_vote() && replica.last() > latest.last_before_configuration() {
+                return Err(latest.mismatch(format!(
+                    "has an interrupted conversion, and node {} has run since; convert the other members without it",
+                    replica.node()
+                )));
+            }
+            is_part && replica.last() < latest.last()
         } else {
             replica.identity.instance == *instance
         };
@@ -276,6 +294,12 @@ fn check_resumption(latest: &Replica, replicas: &[Replica]) -> Result<(), Conver
                 latest.node()
             )));
         }
+    }
+    // The group's first leader sets the revision. Until then, the conversion may be incomplete.
+    let given = replicas.iter().filter(|it| configuration.has_vote(it.node(), it.store())).count();
+    let needed = configuration.voters.len() / 2 + 1;
+    if configuration.revision.is_none() && !format_1_stores.is_empty() && given < needed {
+        return Err(ConvertError::NoMajority { given, needed });
     }
     Ok(())
 }
