@@ -76,7 +76,7 @@ pub enum Error {
     },
 
     /// The actor is retired and cannot record events: use a new `StoreId`. Also returned for a vector or set
-    /// that predates the actor's [pruning](crate::Retired): fetch the current state from a peer.
+    /// that predates the actor's [pruning](crate::vector::Retired): fetch the current state from a peer.
     #[error(
         "operation rejected: actor {actor} is retired; use a new `StoreId`, or fetch current state from a peer"
     )]

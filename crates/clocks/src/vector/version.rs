@@ -224,7 +224,7 @@ impl VersionVector {
     /// Marks `actor` as retired, so that it cannot record more events, and returns its event count.
     ///
     /// Merging spreads the mark, and an old vector cannot clear it. The entry stays, because removing it
-    /// would misorder versions. Use [`Retired`](crate::Retired) to prune it safely.
+    /// would misorder versions. Use [`Retired`](crate::vector::Retired) to prune it safely.
     ///
     /// # Errors
     ///

@@ -13,7 +13,7 @@ use quorate_storage::KeyspaceId;
 use quorate_storage::internal::config::{Rule, first_broken};
 use quorate_storage::internal::keyspace_names;
 
-use crate::types::keyspace::{Keyspace, Manner};
+use crate::types::keyspace::Keyspace;
 use crate::types::view::{Strategy, View, ZonedRendezvous};
 
 /// Configuration of one node of a leaderless store.
@@ -100,7 +100,7 @@ pub struct Config {
     /// Replicas reject a timestamp further in the future, because it would win over all writes until that
     /// time. A node issues timestamps only while its clock is this close to its peers' clocks, as they were
     /// last reported. Clocks order only concurrent writes and those whose levels do not overlap; see
-    /// [`Manner::LastWriter`].
+    /// [`Keyspace::LAST_WRITER`].
     ///
     /// After a restart, the first last-writer-wins write waits up to this long plus 200 ms.
     #[doc(alias = "clock skew")]
@@ -196,6 +196,8 @@ impl Config {
     /// The maximum size of a message that holds a record.
     #[cfg(feature = "driver")]
     pub(crate) fn message_bytes_max(&self, replicas: u8) -> usize {
+        use crate::types::keyspace::Manner;
+
         let has_causal = self.keyspaces.values().any(|keyspace| keyspace.manner() == Manner::Causal);
         let times = if has_causal { unions(replicas) } else { 1 };
         self.record_bytes_max.saturating_mul(times).saturating_add(quorate_storage::Key::BYTES_MAX + 1024)

@@ -96,8 +96,8 @@ impl<C: Timer> SharedThrottle<C> {
     ///
     /// # Errors
     ///
-    /// The future fails with [`RejectedBy::TooLate`] at the deadline, or immediately with an error of
-    /// [`Throttle::push`].
+    /// The future fails with [`RejectedBy::TooLate`] at the deadline, or immediately if `cost` exceeds the burst
+    /// or the queue is full.
     ///
     /// # Cancel safety
     ///
