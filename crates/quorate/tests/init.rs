@@ -223,7 +223,7 @@ async fn init_creates_nothing_beside_a_process_that_cannot_answer_it() {
     let deployment = Deployment::new();
     let nodes = join_all((0..2).map(|number| start(&deployment, number, &["a"]))).await;
     let _other = deployment.network.join_at(7.into(), "host-2");
-    assert!(refusal(&nodes[0]).await.contains("release 0.1.5"));
+    assert!(refusal(&nodes[0]).await.contains("has yet to be upgraded"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -156,6 +156,21 @@ async fn a_node_rejoins_after_an_unfinished_or_finished_removal() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow")]
+async fn a_sharded_service_survives_a_failure_as_soon_as_a_removal_has_returned() {
+    let keep_timeouts = |config: &mut Config| config.tune = |_| {};
+    let start_app = async |node: &Cluster| node.sharded::<Counters>("shards").await;
+    let mut nodes = TestCluster::start_with(3, keep_timeouts, start_app).await.unwrap();
+    nodes.add_node().await.unwrap();
+    nodes.ready().await.unwrap();
+    nodes.remove_node(0).await.unwrap();
+    nodes.crash(1).await;
+    sleep(seconds(12)).await;
+    nodes.app(2).status().await.unwrap();
+    assert_eq!(nodes.app(2).propose("k", 1).await, Ok(1));
+}
+
 /// The numbers of replicas of the sharded service's range, and of the leaderless store.
 async fn replicas(app: &App) -> (usize, u8) {
     (app.shards.status().await.unwrap().ranges[0].partition.replicas().len(), app.store.view().replicas)

@@ -180,7 +180,7 @@ impl Handler for EarlierRelease {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_earlier_release_is_told_to_upgrade_and_gets_one_query_a_second_from_many_viewers() {
+async fn an_earlier_release_is_told_to_upgrade_and_gets_one_survey_a_second_from_many_viewers() {
     let directory = tempfile::tempdir().unwrap();
     let network = MemoryNetwork::new(ClusterId::from_name("test").unwrap());
     let earlier = Arc::new(EarlierRelease::default());
@@ -219,7 +219,8 @@ async fn an_earlier_release_is_told_to_upgrade_and_gets_one_query_a_second_from_
     };
     join_all((0..50).map(view)).await;
     let queries = earlier.0.load(Ordering::Relaxed);
-    assert!((5..=7).contains(&queries), "{queries}");
+    // Each survey asks a member without a report by its ID, and again at the seed's address.
+    assert!((10..=14).contains(&queries), "{queries}");
 }
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -114,7 +114,7 @@ impl Cluster {
     /// # Errors
     ///
     /// [`Error::Task`] if the folder has a backup already. It also names the first service that has no majority,
-    /// whose file cannot be written, or that any node stores but this one has not started. The other services are then
+    /// whose file cannot be written, or that a running node stores but this one has not started. The other services are then
     /// saved, but a restore refuses the folder until you delete its manifest.
     pub async fn back_up(&self, folder: impl AsRef<Path>) -> Result<(), Error> {
         let backup = FolderBackup {

@@ -144,6 +144,15 @@ async fn a_changed_type_of_a_value_is_a_problem_unless_it_reads_the_same_values(
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_elements_of_a_tuple_command_are_compared() {
+    let mut cluster = TestCluster::start(3, start_orders::<(u32, Vec<u8>), 0>).await.unwrap();
+    cluster.restart_with(2, start_orders::<(String, Vec<u8>), 0>).await.unwrap();
+    until_types_differ(&cluster).await;
+    cluster.restart_with(2, start_orders::<(u32, bytes::Bytes), 0>).await.unwrap();
+    assert_eq!(healthy(cluster.node(0)).await["findings"], json!([]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_changed_command_of_a_sharded_service_is_a_problem() {
     let mut cluster = TestCluster::start(3, start_shards::<Original>).await.unwrap();
     cluster.restart_with(2, start_shards::<Renamed>).await.unwrap();

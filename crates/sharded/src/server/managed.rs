@@ -264,7 +264,7 @@ impl Shared {
 }
 
 /// The most current of the learners that answer.
-fn best_spare(members: &Members) -> Option<NodeId> {
+pub(super) fn best_spare(members: &Members) -> Option<NodeId> {
     let learners = members.nodes.iter().filter(|it| it.role == MemberRole::Learner && !it.changing);
     let (_, spare) = learners.filter_map(|learner| Some((learner.lag?, learner.id))).min()?;
     Some(spare)

@@ -11,6 +11,7 @@ use quorate_partition::BoxError;
 use quorate_raft::members::Change;
 
 use super::Shared;
+use super::managed::best_spare;
 use crate::Error;
 use crate::protocol::Request;
 use crate::state::metadata::{Command, Health, Metadata, Rejection, State};
@@ -27,7 +28,7 @@ impl Shared {
             self.remove_from_metadata_group(id).await?;
             return Ok(ControlFlow::Break(()));
         };
-        let replicas = metadata.due_replicas(Some(id));
+        let replicas = metadata.due_replicas(Some(id)).max(self.config.size());
         let is_needed = member.stays() || metadata.replicas_on(id) > 0;
         if is_needed && metadata.answering(Some(id)) < replicas {
             return Err(Rejection::TooFewNodes { node: id, replicas }.to_string().into());
@@ -56,9 +57,18 @@ impl Shared {
     }
 
     pub(super) async fn remove_from_metadata_group(&self, node: u64) -> Result<(), BoxError> {
-        if self.metadata.members().await?.get(node).is_some() {
-            self.metadata.change_members(Change::new().remove(node)).await?;
+        let members = self.metadata.members().await?;
+        if members.get(node).is_none() {
+            return Ok(());
         }
+        let mut change = Change::new().remove(node).if_version(members.version);
+        // The next node may stop as soon as the removal has returned, so a spare gets the vote at once.
+        let is_needed = members.voters().any(|voter| voter.get() == node)
+            && members.voters().count() <= self.config.size();
+        if let Some(spare) = best_spare(&members).filter(|_| is_needed) {
+            change = change.add_voter(spare, "");
+        }
+        self.metadata.change_members(change).await?;
         Ok(())
     }
 }

@@ -19,7 +19,11 @@ impl Cluster {
 }
 
 fn names_in(shapes: &[Shape]) -> TypeNames {
-    shapes.iter().filter(|shape| !shape.names.is_empty()).map(|shape| names_of(shape, shapes)).collect()
+    // A command may be a tuple or a collection, which has no names.
+    let root = Shape { children: vec![0], ..Shape::default() };
+    let whole = BTreeSet::from([format!("the command: {}", value_type(&root, 0, shapes, DEPTH_MAX))]);
+    let named = shapes.iter().filter(|shape| !shape.names.is_empty());
+    named.map(|shape| names_of(shape, shapes)).chain([whole]).collect()
 }
 
 fn names_of(shape: &Shape, shapes: &[Shape]) -> BTreeSet<String> {
@@ -47,8 +51,11 @@ fn names_of(shape: &Shape, shapes: &[Shape]) -> BTreeSet<String> {
 /// Describes the type of a field, variant or element, such as `[text]`. An option counts as its content,
 /// because each reads the other's values.
 fn value_type(parent: &Shape, position: usize, shapes: &[Shape], depth_max: usize) -> String {
-    if let Some(Some(scalar)) = parent.scalars.get(position) {
-        return (*scalar).to_owned();
+    match parent.scalars.get(position).copied().flatten() {
+        // `Bytes` and `Vec<u8>` read each other's values.
+        Some("bytes") => return "[integer]".to_owned(),
+        Some(scalar) => return scalar.to_owned(),
+        None => {}
     }
     let shape = parent.children.get(position).and_then(|child| shapes.get(*child as usize));
     let Some((shape, depth_max)) = shape.zip(depth_max.checked_sub(1)) else { return "_".to_owned() };
