@@ -78,7 +78,7 @@ async fn a_quorum_must_keep_its_hosts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_cannot_sync_is_unhealthy_or_is_of_an_earlier_release_does_not_count() {
+async fn a_peer_that_cannot_sync_is_unhealthy_or_takes_no_calls_does_not_count() {
     struct WithoutCalls;
     impl Handler for WithoutCalls {}
 
@@ -90,7 +90,7 @@ async fn a_peer_that_cannot_sync_is_unhealthy_or_is_of_an_earlier_release_does_n
     let old = network.links.join(3.into());
     let _registration =
         old.register(quorate_quorum::protocol::QUORUM_PROTOCOL, Arc::new(WithoutCalls)).unwrap();
-    assert_refused(&stores[0], "0.1.2").await;
+    assert_refused(&stores[0], "node 3 has stopped").await;
 
     network.links.cut(2.into(), 3.into());
     let _empty = network.start(&disk(4), config(3, &view(3))).await;

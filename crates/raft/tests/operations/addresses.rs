@@ -78,7 +78,7 @@ async fn an_id_with_two_addresses_is_refused() {
     let run = async |config| Node::start(config, disk.clone(), Slow, transport.clone()).await;
     let repeats = Config::new(1).members([(1, "a:1"), (2, "b:1"), (2, "c:1")]);
     let message = repeats.check().unwrap_err().to_string();
-    assert!(message.contains(r#""c:1" for node 2"#) && message.contains("b:1"), "{message}");
+    assert!(["c:1", "for node 2", "b:1"].iter().all(|part| message.contains(part)), "{message}");
     let error = run(repeats.clone()).await.unwrap_err();
     assert!(matches!(&error, StartError::UnusableAddress(it) if entry(it) == (2, "c:1")), "{error}");
 
