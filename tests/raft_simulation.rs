@@ -114,7 +114,7 @@ fn golden_hashes_hold() {
     assert_eq!(hashes, GOLDEN);
 }
 
-const GOLDEN: [&str; 4] = ["874906ccdaaeb47b", "b4e2a75eb7edade0", "54c1a623c086335f", "2b8beec901ed4576"];
+const GOLDEN: [&str; 4] = ["bb61639d7994ae4d", "2fa79395c7b7cf09", "6d38ad497e47fc12", "70bfcf8a54d941d3"];
 const REPLAY: &str = "cargo test --release -p quorate-tests --test integration raft_simulation::raft_keeps";
 const REPLAY_TWICE: &str =
     "cargo test --release -p quorate-tests --test integration raft_simulation::a_thousand";

@@ -258,7 +258,7 @@ fn check_same_group(replicas: &[Replica]) -> Result<(), ConvertError> {
             let is_unknown = replica.has_vote() && known.is_some_and(|known| *known != replica.store());
             let stores = |it: &Replica, node: &NodeId| it.recovered.hard_state.stores.get(node).copied();
             let differs = |node| stores(replica, node).zip(stores(peer, node)).is_some_and(|(a, b)| a != b);
-            let knows_others = replica.recovered.hard_state.stores.keys().any(differs);
+            let knows_others = replica.configuration.voters.keys().any(differs);
             if is_unknown || knows_others || peer.configuration.voters != replica.configuration.voters {
                 return Err(replica.mismatch(format!(
                     "is not from the same group as that of node {}; check the IDs, or leave the wrong one out",
