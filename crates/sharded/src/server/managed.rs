@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Server, Shared};
 use crate::client::backup_file::{Reader, file_error};
-use crate::state::metadata::Metadata;
 use crate::state::metadata::sizing::FAULT_TOLERANT_VOTERS_MIN;
+use crate::state::metadata::{Metadata, Rejection};
 use crate::types::blocking::{blocking, lock};
 use crate::{Error, Shard};
 
@@ -132,8 +132,14 @@ impl ManagedServer {
             let server = self.server()?;
             let metadata = server.metadata.read(|metadata| Metadata::clone(metadata)).await?;
             server.check_stopped(&metadata, node).await?;
+            let replicas = metadata.replicas.max(server.config.size());
+            if metadata.stays(node) && metadata.answering(Some(node.get())) < replicas {
+                return Err(Rejection::TooFewNodes { node: node.get(), replicas }.to_string().into());
+            }
+            // The coordinator of a drain would remove the vote without giving it to a spare.
+            server.remove_from_metadata_group(node.get()).await?;
             if !metadata.nodes.contains_key(&node.get()) {
-                return server.remove_from_metadata_group(node.get()).await;
+                return Ok(());
             }
             // The client must not keep a stopped server's log open.
             let client = server.client.clone();

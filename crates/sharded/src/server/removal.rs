@@ -65,7 +65,10 @@ impl Shared {
         // The next node may stop as soon as the removal has returned, so a spare gets the vote at once.
         let is_needed = members.voters().any(|voter| voter.get() == node)
             && members.voters().count() <= self.config.size();
-        if let Some(spare) = best_spare(&members).filter(|_| is_needed) {
+        if is_needed {
+            let spare = best_spare(&members).ok_or_else(|| {
+                format!("no spare can take the vote of node {node}; start a new node, or lower `size` first")
+            })?;
             change = change.add_voter(spare, "");
         }
         self.metadata.change_members(change).await?;
