@@ -171,7 +171,12 @@ impl Verification {
             return false;
         };
         let Some(took) = round.took else { return false };
-        let is_excused = |peer: &Progress| !peer.is_reachable(state) || peer.receives_snapshot();
+        // A peer that a new leader has yet to hear may complete a quorum, and so prevent a dispute.
+        let awaits_silent = leadership.is_new(state)
+            && round.agreed(state).is_none()
+            && !round.outliers(state.node()).is_empty();
+        let is_excused =
+            |peer: &Progress| (!peer.is_reachable(state) && !awaits_silent) || peer.receives_snapshot();
         let is_complete = leadership
             .peers()
             .iter()

@@ -230,3 +230,20 @@ async fn an_unconfirmed_leader_leaves_the_snapshots_to_another() {
         assert_eq!(first_answer(node).await, Ok(2));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_hears_its_slow_peers_before_it_opens_a_dispute() {
+    let log = quorate_test_support::warnings::Warnings::capture();
+    let mut group = Group { network: MemoryNetwork::new(1.into()), members: BTreeMap::new(), seed: 0 };
+    let mut slow = Faults::default();
+    slow.delay = SECOND / 20;
+    for id in 1..=5 {
+        group.restart(id, Counter(if id == 3 { WRONG } else { 0 }, None, 0)).await;
+        if id > 3 {
+            group.members[&id].1.set(slow);
+        }
+    }
+    sleep(10 * SECOND).await;
+    assert_eq!(first_answer(&group.members[&3].0).await, Ok(0));
+    assert!(!log.contains("no majority has the same one"), "{:#?}", log.messages());
+}

@@ -43,6 +43,11 @@ impl Leadership {
         self.elected
     }
 
+    /// Whether the leader has yet to learn which peers are down.
+    pub(crate) fn is_new(&self, state: &State) -> bool {
+        state.now.since(self.elected) <= state.config.election_timeout_max
+    }
+
     /// Until an entry of its own term is committed, a leader may not know all that its predecessor committed.
     pub(crate) fn has_committed_in_term(&self, state: &State) -> bool {
         state.log.commit() >= self.first
