@@ -315,13 +315,13 @@ impl SelfDescribing {
         token::mark(bytes)
     }
 
-    /// The fields and variants that `T` can decode.
+    /// The fields, variants and values that `T` can decode.
     #[doc(hidden)]
     pub fn shapes<T: DeserializeOwned>() -> Vec<Shape> {
         vocabulary::describe(|path| layout::probe::<T>(path, layout::Fill::AnyType))
     }
 
-    /// The names by which an encoded value differs from the type that has these [`shapes`](Self::shapes).
+    /// How an encoded value differs from the type that has these [`shapes`](Self::shapes).
     #[doc(hidden)]
     pub fn misfits(bytes: &[u8], shapes: &[Shape]) -> BTreeSet<Misfit> {
         vocabulary::misfits(bytes, shapes)

@@ -12,7 +12,7 @@ pub use self::author::Author;
 #[cfg(feature = "alloc")]
 pub use self::dropped::{Dropped, is_permutation};
 #[cfg(feature = "alloc")]
-pub use self::vocabulary::{Misfit, Shape, ShapeKind, Vocabulary};
+pub use self::vocabulary::{Misfit, Scalar, Shape, ShapeKind, Vocabulary};
 
 /// Says what happens when a stored value has a field that the program's type lacks, as after a removal or a
 /// rename.

@@ -13,6 +13,7 @@ use std::iter;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use quorate_core::Fingerprint;
+use quorate_core::schema::Scalar;
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, IntoDeserializer, MapAccess, SeqAccess,
@@ -65,6 +66,8 @@ pub(super) enum Fill {
 /// Below a hidden type, these children ask whether it is an enum with `#[serde(tag)]`.
 pub(super) const ASK_FOR_TAG: usize = usize::MAX;
 pub(super) const ASK_FOR_VARIANTS: usize = usize::MAX - 1;
+/// Below a struct, this child asks which field it needs besides those whose numbers follow in the path.
+pub(super) const ASK_FOR_MISSING: usize = usize::MAX - 2;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Kind {
@@ -87,14 +90,13 @@ pub(super) struct Node {
     detail: u8,
     /// Identifies the type, which may be recursive. A variant's fields are reached only through their enum.
     pub(super) visitor: Option<&'static str>,
-    /// The answer to [`ASK_FOR_TAG`].
-    pub(super) tag: Option<&'static str>,
+    /// The answer to [`ASK_FOR_TAG`] or [`ASK_FOR_MISSING`].
+    pub(super) missing_field: Option<&'static str>,
     /// Whether it is the content of a variant without data.
     pub(super) is_unit_variant: bool,
     /// Identifies the last field on the path within its struct. Aliases have their field's ID.
     pub(super) field_id: u32,
-    /// What a scalar holds, such as `integer`. Types of one kind read each other's values, within their range.
-    pub(super) scalar: Option<&'static str>,
+    pub(super) scalar: Option<Scalar>,
 }
 
 impl Node {
@@ -105,7 +107,7 @@ impl Node {
             children: 0,
             detail: 0,
             visitor: None,
-            tag: None,
+            missing_field: None,
             is_unit_variant: false,
             field_id: 0,
             scalar: None,
@@ -152,6 +154,13 @@ impl<'a> Probe<'a> {
         self.found.set(node);
         Err(Error::new(INSPECTED))
     }
+
+    /// Inspects a struct, or the fields of a variant.
+    fn fields<'de, V: Visitor<'de>>(self, node: Node, visitor: V) -> Result<V::Value> {
+        let [ASK_FOR_MISSING, given @ ..] = self.path else { return visitor.visit_map(self.enter(node)?) };
+        let captured = visitor.visit_map(FilledFields { names: node.names, numbers: given.iter() }).err();
+        self.end(Node { missing_field: captured.unwrap_or_default().missing_field, ..node })
+    }
 }
 
 impl<'a> Child<'a> {
@@ -161,9 +170,9 @@ impl<'a> Child<'a> {
 }
 
 macro_rules! leaves {
-    ($kind:ident, $scalar:expr; $($method:ident)*) => {$(
+    ($kind:ident; $($method:ident $($scalar:expr)?),*) => {$(
         fn $method<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
-            self.end(Node { scalar: $scalar, ..Node::leaf(Kind::$kind) })
+            self.end(Node { $(scalar: Some($scalar),)? ..Node::leaf(Kind::$kind) })
         }
     )*};
 }
@@ -171,14 +180,17 @@ macro_rules! leaves {
 impl<'de> Deserializer<'de> for Probe<'_> {
     type Error = Error;
 
-    leaves!(Hidden, None; deserialize_identifier);
-    leaves!(Scalar, None; deserialize_unit deserialize_ignored_any);
-    leaves!(Scalar, Some("bool"); deserialize_bool);
-    leaves!(Scalar, Some("text"); deserialize_char deserialize_str deserialize_string);
-    leaves!(Scalar, Some("bytes"); deserialize_bytes deserialize_byte_buf);
-    leaves!(Scalar, Some("integer"); deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128);
-    leaves!(Scalar, Some("integer"); deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128);
-    leaves!(Scalar, Some("float"); deserialize_f32 deserialize_f64);
+    leaves!(Hidden; deserialize_identifier);
+    leaves!(Scalar; deserialize_unit, deserialize_ignored_any);
+    leaves!(Scalar; deserialize_bool Scalar::Bool, deserialize_char Scalar::Char);
+    leaves!(Scalar; deserialize_str Scalar::Text, deserialize_string Scalar::Text);
+    leaves!(Scalar; deserialize_bytes Scalar::Bytes, deserialize_byte_buf Scalar::Bytes);
+    leaves!(Scalar; deserialize_f32 Scalar::F32, deserialize_f64 Scalar::F64);
+    leaves!(Scalar; deserialize_u8 Scalar::Unsigned(8), deserialize_i8 Scalar::Signed(8));
+    leaves!(Scalar; deserialize_u16 Scalar::Unsigned(16), deserialize_i16 Scalar::Signed(16));
+    leaves!(Scalar; deserialize_u32 Scalar::Unsigned(32), deserialize_i32 Scalar::Signed(32));
+    leaves!(Scalar; deserialize_u64 Scalar::Unsigned(64), deserialize_i64 Scalar::Signed(64));
+    leaves!(Scalar; deserialize_u128 Scalar::Unsigned(128), deserialize_i128 Scalar::Signed(128));
 
     /// A tagged enum names its tag when that is missing, and its variants when the tag's value is unknown.
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -187,8 +199,8 @@ impl<'de> Deserializer<'de> for Probe<'_> {
             [ASK_FOR_VARIANTS] => visitor.visit_seq(SeqDeserializer::new(iter::once("\0"))).err(),
             _ => None,
         };
-        let CapturedNames { tag, variants } = captured.unwrap_or_default();
-        self.end(Node { tag, names: variants, ..Node::leaf(Kind::Hidden) })
+        let CapturedNames { missing_field, variants } = captured.unwrap_or_default();
+        self.end(Node { missing_field, names: variants, ..Node::leaf(Kind::Hidden) })
     }
 
     fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Result<V::Value> {
@@ -239,7 +251,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value> {
-        visitor.visit_map(self.enter(Node::new::<V>(Kind::Struct, fields, fields.len()))?)
+        self.fields(Node::new::<V>(Kind::Struct, fields, fields.len()), visitor)
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -335,15 +347,36 @@ impl<'de> VariantAccess<'de> for Probe<'_> {
     }
 
     fn struct_variant<V: Visitor<'de>>(self, names: &'static [&'static str], visitor: V) -> Result<V::Value> {
-        visitor.visit_map(self.enter(Node { names, children: names.len(), ..Node::leaf(Kind::Struct) })?)
+        self.fields(Node { names, children: names.len(), ..Node::leaf(Kind::Struct) }, visitor)
     }
 }
+
+/// Some fields of a struct, with made-up values.
+struct FilledFields<'a> {
+    names: &'static [&'static str],
+    numbers: std::slice::Iter<'a, usize>,
+}
+
+impl<'de> MapAccess<'de> for FilledFields<'_> {
+    type Error = CapturedNames;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Captured<Option<S::Value>> {
+        let name = self.numbers.next().and_then(|number| self.names.get(*number));
+        name.map(|name| seed.deserialize(name.into_deserializer())).transpose()
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Captured<S::Value> {
+        seed.deserialize(Filler::default()).map_err(|_| CapturedNames::default())
+    }
+}
+
+type Captured<T> = std::result::Result<T, CapturedNames>;
 
 /// An error that keeps the names that serde puts in its messages.
 #[derive(Debug, Default, thiserror::Error)]
 #[error("{}", INSPECTED)]
 struct CapturedNames {
-    tag: Option<&'static str>,
+    missing_field: Option<&'static str>,
     variants: &'static [&'static str],
 }
 
@@ -353,11 +386,11 @@ impl serde::de::Error for CapturedNames {
     }
 
     fn missing_field(field: &'static str) -> Self {
-        Self { tag: Some(field), variants: &[] }
+        Self { missing_field: Some(field), variants: &[] }
     }
 
     fn unknown_variant(_: &str, variants: &'static [&'static str]) -> Self {
-        Self { tag: None, variants }
+        Self { missing_field: None, variants }
     }
 }
 

@@ -1,12 +1,12 @@
-//! Describes a type's fields and variants, and compares an encoded value with the description of another
-//! program's type.
+//! Describes a type's fields, variants and values, and compares an encoded value with the description of
+//! another program's type.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use quorate_core::schema::{Misfit, Shape, ShapeKind};
+use quorate_core::schema::{Misfit, Scalar, Shape, ShapeKind};
 
 use super::error::{Depth, Error, Result};
-use super::layout::{ASK_FOR_TAG, ASK_FOR_VARIANTS, Kind, Node};
+use super::layout::{ASK_FOR_MISSING, ASK_FOR_TAG, ASK_FOR_VARIANTS, Kind, Node};
 use super::token::{END, NONE, Reader, Token, UNIT};
 use super::{NEWTYPE, PREFIX, SelfDescribing};
 
@@ -31,7 +31,8 @@ pub(super) fn describe(probe: Probe) -> Vec<Shape> {
     while let Some(Unvisited { path, parent }) = queue.pop_front() {
         let node = probe(&path);
         let visitor = if node.is_unit_variant { Some("a unit variant") } else { node.visitor };
-        let identity = visitor.map(|visitor| (visitor, node.names));
+        let identity =
+            (visitor.is_some() || node.scalar.is_some()).then_some((visitor, node.names, node.scalar));
         let mut position = identity.and_then(|identity| positions.get(&identity).copied());
         if position.is_none() && shapes.len() < SHAPES_MAX {
             if let Some(shape) = shape_of(probe, &path, node) {
@@ -47,7 +48,6 @@ pub(super) fn describe(probe: Probe) -> Vec<Shape> {
         if let Some(parent) = parent {
             let parent = &mut shapes[parent];
             parent.children.push(position.unwrap_or(ANY));
-            parent.scalars.push(node.scalar);
             if parent.kind == ShapeKind::Struct {
                 parent.field_ids.push(node.field_id);
             }
@@ -58,25 +58,35 @@ pub(super) fn describe(probe: Probe) -> Vec<Shape> {
         let ids = std::mem::take(&mut shape.field_ids);
         shape.field_ids =
             ids.iter().map(|id| ids.iter().take_while(|other| *other != id).count() as u32).collect();
+        shape.required = shape
+            .required
+            .iter()
+            .filter_map(|number| shape.field_ids.get(*number as usize))
+            .copied()
+            .collect();
     }
     shapes
 }
 
-/// The shape without its children, or `None` for a type that shows no names.
+/// The shape without its children, or `None` for a type that shows nothing about itself.
 fn shape_of(probe: Probe, path: &[usize], node: Node) -> Option<Shape> {
     let mut names = node.names.to_vec();
+    let mut required = Vec::new();
     let kind = match node.kind {
         Kind::Scalar if node.is_unit_variant => ShapeKind::Unit,
-        Kind::Scalar => return None,
+        Kind::Scalar => ShapeKind::Scalar(node.scalar?),
         Kind::Option => ShapeKind::Option,
         Kind::Sequence => ShapeKind::Sequence,
         Kind::Map => ShapeKind::Map,
-        Kind::Struct => ShapeKind::Struct,
+        Kind::Struct => {
+            required = required_fields(probe, path, node);
+            ShapeKind::Struct
+        }
         // The child after the last variant has a name that no variant has.
         Kind::Enum if probe(&below(path, node.children)).kind == Kind::Hidden => ShapeKind::Enum,
         Kind::Enum => ShapeKind::OpenEnum,
         Kind::Hidden => {
-            let tag = probe(&below(path, ASK_FOR_TAG)).tag?;
+            let tag = probe(&below(path, ASK_FOR_TAG)).missing_field?;
             let variants = probe(&below(path, ASK_FOR_VARIANTS)).names;
             if variants.is_empty() {
                 return None;
@@ -85,19 +95,38 @@ fn shape_of(probe: Probe, path: &[usize], node: Node) -> Option<Shape> {
             ShapeKind::TaggedEnum
         }
     };
-    Some(Shape { kind, names: names.into_iter().map(String::from).collect(), ..Shape::default() })
+    Some(Shape { kind, names: names.into_iter().map(String::from).collect(), required, ..Shape::default() })
+}
+
+/// The numbers of a struct's fields without a default. The struct names only the first field that it misses, so
+/// the search ends at one for which no value can be made up.
+fn required_fields(probe: Probe, path: &[usize], node: Node) -> Vec<u32> {
+    let mut given = Vec::new();
+    while let Some(missing) = probe(&[path, &[ASK_FOR_MISSING], &given].concat()).missing_field {
+        match node.names.iter().position(|name| *name == missing) {
+            Some(number) if !given.contains(&number) => given.push(number),
+            _ => break,
+        }
+    }
+    given.into_iter().map(|number| number as u32).collect()
 }
 
 fn below(path: &[usize], child: usize) -> Vec<usize> {
     [path, &[child]].concat()
 }
 
-/// It compares only names. A value of another kind than its shape, or in another encoding, has no misfits.
+/// A value in another encoding has no misfits.
 pub(super) fn misfits(bytes: &[u8], shapes: &[Shape]) -> BTreeSet<Misfit> {
     let Some(body) = bytes.strip_prefix(&PREFIX) else { return BTreeSet::new() };
     let depth = Depth::new(SelfDescribing::new().depth_max);
-    let mut walk =
-        Walk { reader: Reader::new(body), depth, shapes, is_in_key: false, misfits: BTreeSet::new() };
+    let mut walk = Walk {
+        reader: Reader::new(body),
+        depth,
+        shapes,
+        place: "",
+        is_in_key: false,
+        misfits: BTreeSet::new(),
+    };
     // Malformed input ends the walk. The command's decoder reports that.
     let _ = walk.value(shapes.first());
     walk.misfits
@@ -107,6 +136,8 @@ struct Walk<'a> {
     reader: Reader<'a>,
     depth: Depth,
     shapes: &'a [Shape],
+    /// The innermost field or variant around the next value.
+    place: &'a str,
     /// A program drops no field from the key of a map, not even `None`.
     is_in_key: bool,
     misfits: BTreeSet<Misfit>,
@@ -116,15 +147,24 @@ impl<'a> Walk<'a> {
     /// Reads the next value. A shape of `None` accepts any value.
     fn value(&mut self, shape: Option<&'a Shape>) -> Result<()> {
         let token = self.reader.token()?;
+        let is_option = shape.is_some_and(|shape| shape.kind == ShapeKind::Option);
+        if is_option && matches!(token, Token::None | Token::Unit) {
+            return Ok(());
+        }
         let shape = self.without_options(shape);
+        if shape.is_some_and(|shape| !may_hold(shape, token, self.reader.is_at_name())) {
+            self.misfits.insert(Misfit::WrongType(self.place.into()));
+        }
         if let Token::Text(name) = token {
-            self.variant(shape, name);
+            self.variant_without_data(shape, name);
         }
         if !matches!(token, Token::Some | Token::Variant | Token::Sequence | Token::Map) {
             return Ok(());
         }
         self.depth.enter()?;
         match token {
+            // It may hold `None`, for an option inside an option.
+            Token::Some if is_option && self.reader.skip(NONE) => {}
             Token::Some => self.value(shape)?,
             Token::Variant => {
                 let name = self.name()?;
@@ -133,7 +173,7 @@ impl<'a> Walk<'a> {
                     if content.is_some_and(|content| content.kind == ShapeKind::Unit) {
                         self.misfits.insert(Misfit::UnknownContent(name.into()));
                     }
-                    self.value(content)?;
+                    self.value_at(name, content)?;
                 }
             }
             Token::Sequence => self.sequence(shape)?,
@@ -146,6 +186,14 @@ impl<'a> Walk<'a> {
             },
         }
         self.depth.leave(1);
+        Ok(())
+    }
+
+    /// Reads the value of a field or variant.
+    fn value_at(&mut self, place: &'a str, shape: Option<&'a Shape>) -> Result<()> {
+        let outer = std::mem::replace(&mut self.place, place);
+        self.value(shape)?;
+        self.place = outer;
         Ok(())
     }
 
@@ -171,6 +219,19 @@ impl<'a> Walk<'a> {
         self.child(shape, number?)
     }
 
+    /// Only a variant without data, or one whose fields all have defaults, can read a bare name.
+    fn variant_without_data(&mut self, shape: Option<&'a Shape>, name: &str) {
+        let Some(content) = self.variant(shape, name) else { return };
+        let is_read = match content.kind {
+            ShapeKind::Struct => content.required.is_empty(),
+            ShapeKind::Scalar(_) | ShapeKind::Sequence | ShapeKind::Map => false,
+            _ => true,
+        };
+        if !is_read {
+            self.misfits.insert(Misfit::WrongType(name.into()));
+        }
+    }
+
     fn sequence(&mut self, shape: Option<&'a Shape>) -> Result<()> {
         let shape = shape.filter(|shape| shape.kind == ShapeKind::Sequence);
         let mut number = 0;
@@ -179,6 +240,10 @@ impl<'a> Walk<'a> {
                 shape.and_then(|shape| self.child(shape, if shape.children.len() == 1 { 0 } else { number }));
             self.value(element)?;
             number += 1;
+        }
+        // A shorter tuple may fit, because its last elements can have defaults.
+        if shape.is_some_and(|tuple| tuple.children.len() > 1 && number > tuple.children.len()) {
+            self.misfits.insert(Misfit::WrongType(self.place.into()));
         }
         Ok(())
     }
@@ -205,11 +270,14 @@ impl<'a> Walk<'a> {
                 None if !self.is_in_key && self.reader.skip(NONE) => continue,
                 None => _ = self.misfits.insert(Misfit::UnknownField(name.into())),
             }
-            self.value(number.and_then(|number| self.child(shape, number)))?;
+            self.value_at(name, number.and_then(|number| self.child(shape, number)))?;
         }
         for (name, id) in shape.names.iter().zip(&shape.field_ids) {
             if !present.contains(id) {
                 self.misfits.insert(Misfit::AbsentField(name.clone()));
+                if shape.required.contains(id) {
+                    self.misfits.insert(Misfit::MissingField(name.clone()));
+                }
             }
         }
         Ok(())
@@ -241,6 +309,51 @@ impl<'a> Walk<'a> {
     fn child(&self, shape: &Shape, number: usize) -> Option<&'a Shape> {
         self.shapes.get(*shape.children.get(number)? as usize)
     }
+}
+
+/// Whether the decoder, or serde's own visitor, accepts a value that begins with this token.
+fn may_hold(shape: &Shape, token: Token<'_>, is_before_name: bool) -> bool {
+    match (shape.kind, token) {
+        (_, Token::Some) => true,
+        (ShapeKind::Scalar(scalar), _) => scalar_holds(scalar, token),
+        (ShapeKind::Sequence, _) => matches!(token, Token::Sequence | Token::Bytes(_)),
+        (ShapeKind::Struct, _) if is_former_newtype(shape) => true,
+        (ShapeKind::Struct | ShapeKind::Map, _) => matches!(token, Token::Map),
+        // A `serde_json::Value` writes a variant as a map, but the first field of a struct is no variant.
+        (ShapeKind::Enum | ShapeKind::OpenEnum, Token::Map) => !is_before_name,
+        (ShapeKind::Enum | ShapeKind::OpenEnum, _) => matches!(token, Token::Text(_) | Token::Variant),
+        (ShapeKind::Any | ShapeKind::TaggedEnum | ShapeKind::Option | ShapeKind::Unit, _) => true,
+    }
+}
+
+fn scalar_holds(scalar: Scalar, token: Token<'_>) -> bool {
+    match (scalar, token) {
+        (Scalar::Bool, Token::Bool(_))
+        | (Scalar::Text, Token::Text(_))
+        | (Scalar::Bytes, Token::Bytes(_) | Token::Text(_) | Token::Sequence)
+        | (Scalar::F32 | Scalar::F64, Token::F32(_))
+        | (Scalar::F64, Token::F64(_)) => true,
+        (Scalar::Char, Token::Text(text)) => text.parse::<char>().is_ok(),
+        (Scalar::Text, Token::Bytes(bytes)) => std::str::from_utf8(bytes).is_ok(),
+        (Scalar::F32, Token::F64(number)) => f64::from(number as f32).to_bits() == number.to_bits(),
+        (Scalar::Unsigned(bits), _) => {
+            integer_bits(token).is_some_and(|(is_negative, used)| !is_negative && used <= bits.into())
+        }
+        (Scalar::Signed(bits), _) => integer_bits(token).is_some_and(|(_, used)| used < bits.into()),
+        _ => false,
+    }
+}
+
+/// Whether an integer is negative, and how many bits it needs besides its sign.
+fn integer_bits(token: Token<'_>) -> Option<(bool, u32)> {
+    let (is_negative, magnitude) = match token {
+        Token::Unsigned(number) => (false, number.into()),
+        Token::WideUnsigned(bytes) => (false, u128::from_le_bytes(bytes)),
+        Token::Negative(number) => (true, !i128::from(number) as u128),
+        Token::WideNegative(bytes) => (true, !u128::from_le_bytes(bytes)),
+        _ => return None,
+    };
+    Some((is_negative, u128::BITS - magnitude.leading_zeros()))
 }
 
 /// Such a struct also accepts the value of its first field alone.

@@ -382,8 +382,13 @@ fn an_author_and_a_vocabulary_are_frozen() {
     assert_eq!(author.to_bytes(), b"\x02\0\0\0\x01\0\0\0\x01\0\0\0r\x01\0\0\0\x01\0\0\0s\x03\0\0\0\0\0\0\0");
     assert_eq!(Author::from_bytes(&author.to_bytes()), Ok(author));
     let vocabulary = Vocabulary::new(2, schema, SelfDescribing::shapes::<Bare>());
-    let shapes = b"\x01\0\0\0\x03\x01\0\0\0\x02\0\0\0id\x01\0\0\0\xFF\xFF\xFF\xFF\x01\0\0\0\0\0\0\0";
-    assert_eq!(vocabulary.to_bytes(), [&b"\x02\0\0\0\x01\x01\0\0\0\x01\0\0\0r"[..], shapes].concat());
+    let head = b"\x02\0\0\0\x01\x01\0\0\0\x01\0\0\0r";
+    let bare = b"\x02\0\0\0\x03\x01\0\0\0\x02\0\0\0id\x01\0\0\0\x01\0\0\0\x02\0\0\0\0\0\0\0\0\0\0\0";
+    let id = b"\x0F\0\0\0\0\0\0\0\0\0\0\0\0";
+    assert_eq!(vocabulary.to_bytes(), [&head[..], bare, id].concat());
+    assert!(!vocabulary.may_hide_scalars());
+    let released = b"\x01\0\0\0\x03\x01\0\0\0\x02\0\0\0id\x01\0\0\0\xFF\xFF\xFF\xFF\x01\0\0\0\0\0\0\0";
+    assert!(Vocabulary::from_bytes(&[&head[..], released].concat()).unwrap().may_hide_scalars());
     assert_eq!(Vocabulary::from_bytes(&vocabulary.to_bytes()), Ok(vocabulary));
 }
 
@@ -397,7 +402,7 @@ proptest::proptest! {
         let mut command = encode(&vec![Item { id: 1, extra: Some(Tree::Leaf) }]).to_vec();
         for (at, byte) in edits.into_iter().take(3) {
             let lengths = (vocabulary.len(), command.len());
-            vocabulary[at.index(lengths.0)] = byte % 8;
+            vocabulary[at.index(lengths.0)] = byte % 32;
             command[at.index(lengths.1)] = byte;
         }
         let _ = Author::from_bytes(&vocabulary);

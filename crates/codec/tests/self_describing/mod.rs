@@ -10,6 +10,7 @@ mod removals;
 mod rewrites;
 mod round_trips;
 mod unset;
+mod values;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -8,7 +8,7 @@ use super::author::{name, put_names};
 use super::{Schema, field_of};
 use crate::wire::{Error, Reader};
 
-/// The fields and variants that one program's command type can decode.
+/// The fields, variants and values that one program's command type can decode.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Vocabulary {
     /// The program's application version.
@@ -34,30 +34,75 @@ pub struct Shape {
     /// For each name of a struct, a number that identifies its field. A field and its aliases have the same
     /// number.
     pub field_ids: Vec<u32>,
-    /// For each child that is a scalar, what it holds, such as `integer`. A [`Vocabulary`] leaves this out.
-    pub scalars: Vec<Option<&'static str>>,
+    /// The IDs of the struct's fields that are known to have no default.
+    pub required: Vec<u32>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum ShapeKind {
     /// A type without names, or one whose names serde hides.
     #[default]
-    Any = 0,
+    Any,
     /// One child stands for all elements. A tuple has a child for each.
-    Sequence = 1,
+    Sequence,
     /// The children are the key and the value.
-    Map = 2,
-    Struct = 3,
-    Enum = 4,
+    Map,
+    Struct,
+    Enum,
     /// An enum that accepts any name, because it has a `#[serde(other)]` variant.
-    OpenEnum = 5,
+    OpenEnum,
     /// An enum with `#[serde(tag)]`. The first name is the tag's, and the others are the variants'.
-    TaggedEnum = 6,
+    TaggedEnum,
     /// The child is the content.
-    Option = 7,
+    Option,
     /// The content of a variant without data.
-    Unit = 8,
+    Unit,
+    /// A value without parts. The previous release takes it for `Any`.
+    Scalar(Scalar),
 }
+
+/// The type of a value without parts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Scalar {
+    Bool,
+    Char,
+    Text,
+    Bytes,
+    F32,
+    F64,
+    /// An integer of this many bits.
+    Unsigned(u8),
+    Signed(u8),
+}
+
+/// A kind is encoded as its position here.
+const KINDS: [ShapeKind; 25] = [
+    ShapeKind::Any,
+    ShapeKind::Sequence,
+    ShapeKind::Map,
+    ShapeKind::Struct,
+    ShapeKind::Enum,
+    ShapeKind::OpenEnum,
+    ShapeKind::TaggedEnum,
+    ShapeKind::Option,
+    ShapeKind::Unit,
+    ShapeKind::Scalar(Scalar::Bool),
+    ShapeKind::Scalar(Scalar::Char),
+    ShapeKind::Scalar(Scalar::Text),
+    ShapeKind::Scalar(Scalar::Bytes),
+    ShapeKind::Scalar(Scalar::F32),
+    ShapeKind::Scalar(Scalar::F64),
+    ShapeKind::Scalar(Scalar::Unsigned(8)),
+    ShapeKind::Scalar(Scalar::Unsigned(16)),
+    ShapeKind::Scalar(Scalar::Unsigned(32)),
+    ShapeKind::Scalar(Scalar::Unsigned(64)),
+    ShapeKind::Scalar(Scalar::Unsigned(128)),
+    ShapeKind::Scalar(Scalar::Signed(8)),
+    ShapeKind::Scalar(Scalar::Signed(16)),
+    ShapeKind::Scalar(Scalar::Signed(32)),
+    ShapeKind::Scalar(Scalar::Signed(64)),
+    ShapeKind::Scalar(Scalar::Signed(128)),
+];
 
 /// A difference between an encoded command and a [`Vocabulary`].
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -70,6 +115,11 @@ pub enum Misfit {
     UnknownField(String),
     /// The type has a field that the command lacks.
     AbsentField(String),
+    /// The command lacks a field that has no default in the type.
+    MissingField(String),
+    /// The type cannot hold the command's value in the field or variant with this name. The name is empty for
+    /// a value that is in neither.
+    WrongType(String),
 }
 
 impl Vocabulary {
@@ -81,8 +131,14 @@ impl Vocabulary {
             .flat_map(|removal| [removal, field_of(removal)])
             .map(String::from)
             .collect();
-        let shapes = shapes.into_iter().map(|shape| Shape { scalars: Vec::new(), ..shape }).collect();
         Self { version, is_exact: schema.is_exact, removed, shapes }
+    }
+
+    /// Whether it may be from the previous release, which gives a scalar no shape.
+    pub fn may_hide_scalars(&self) -> bool {
+        let has_scalar = self.shapes.iter().any(|shape| matches!(shape.kind, ShapeKind::Scalar(_)));
+        let mut positions = self.shapes.iter().flat_map(|shape| &shape.children).chain(&[0]);
+        !has_scalar && positions.any(|position| *position as usize >= self.shapes.len())
     }
 
     pub fn to_bytes(&self) -> Vec<u8> {
@@ -91,10 +147,11 @@ impl Vocabulary {
         put_names(&mut out, self.removed.iter());
         out.extend((self.shapes.len() as u32).to_le_bytes());
         for shape in &self.shapes {
-            out.push(shape.kind as u8);
+            out.push(KINDS.iter().position(|kind| *kind == shape.kind).unwrap_or_default() as u8);
             put_names(&mut out, shape.names.iter());
             put_numbers(&mut out, &shape.children);
-            put_numbers(&mut out, &shape.field_ids);
+            // The previous release reads one number for each name, and ignores the rest.
+            put_numbers(&mut out, &[&shape.field_ids[..], &shape.required].concat());
         }
         out
     }
@@ -120,23 +177,11 @@ fn put_numbers(out: &mut Vec<u8>, numbers: &[u32]) {
 }
 
 fn shape(reader: &mut Reader<&[u8]>) -> Result<Shape, Error> {
-    let kind = match reader.u8()? {
-        1 => ShapeKind::Sequence,
-        2 => ShapeKind::Map,
-        3 => ShapeKind::Struct,
-        4 => ShapeKind::Enum,
-        5 => ShapeKind::OpenEnum,
-        6 => ShapeKind::TaggedEnum,
-        7 => ShapeKind::Option,
-        8 => ShapeKind::Unit,
-        // A later release may describe more kinds.
-        _ => ShapeKind::Any,
-    };
-    Ok(Shape {
-        kind,
-        names: reader.list(name)?,
-        children: reader.list(Reader::u32)?,
-        field_ids: reader.list(Reader::u32)?,
-        scalars: Vec::new(),
-    })
+    // A later release may describe more kinds.
+    let kind = KINDS.get(usize::from(reader.u8()?)).copied().unwrap_or_default();
+    let names: Vec<String> = reader.list(name)?;
+    let children = reader.list(Reader::u32)?;
+    let mut field_ids: Vec<u32> = reader.list(Reader::u32)?;
+    let required = field_ids.split_off(names.len().min(field_ids.len()));
+    Ok(Shape { kind, names, children, field_ids, required })
 }

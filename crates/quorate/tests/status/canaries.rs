@@ -129,18 +129,32 @@ async fn a_changed_command_is_a_problem_unless_its_version_is_higher() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_changed_type_of_a_value_is_a_problem_unless_it_reads_the_same_values() {
+async fn a_changed_type_of_a_value_is_a_problem() {
     let mut cluster = TestCluster::start(3, start_orders::<Original, 0>).await.unwrap();
     cluster.restart_with(2, start_orders::<Retyped<String>, 0>).await.unwrap();
     let verdict = until_types_differ(&cluster).await["verdict"].to_string();
-    assert!(verdict.contains("differ in `Add.count: integer` and `Add.count: text` between"), "{verdict}");
+    assert!(verdict.contains("differ in `Add.count: text` and `Add.count: u32` between"), "{verdict}");
 
     cluster.restart_with(2, start_orders::<Retyped<Vec<u32>>, 0>).await.unwrap();
     let verdict = until_types_differ(&cluster).await["verdict"].to_string();
-    assert!(verdict.contains("`Add.count: [integer]`"), "{verdict}");
+    assert!(verdict.contains("`Add.count: [u32]`"), "{verdict}");
 
-    cluster.restart_with(2, start_orders::<Retyped<Option<u64>>, 0>).await.unwrap();
+    cluster.restart_with(2, start_orders::<Retyped<Option<u32>>, 0>).await.unwrap();
+    let verdict = until_types_differ(&cluster).await["verdict"].to_string();
+    assert!(verdict.contains("`Add.count: Option<u32>`"), "{verdict}");
+
+    cluster.restart_with(2, start_orders::<Retyped<i32>, 0>).await.unwrap();
+    until_types_differ(&cluster).await;
+    cluster.restart_with(2, start_orders::<Retyped<u32>, 0>).await.unwrap();
     assert_eq!(healthy(cluster.node(0)).await["findings"], json!([]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_that_is_a_single_value_is_compared() {
+    let mut cluster = TestCluster::start(3, start_orders::<u64, 0>).await.unwrap();
+    cluster.restart_with(2, start_orders::<String, 0>).await.unwrap();
+    let verdict = until_types_differ(&cluster).await["verdict"].to_string();
+    assert!(verdict.contains("`the command: text` and `the command: u64`"), "{verdict}");
 }
 
 #[tokio::test(start_paused = true)]

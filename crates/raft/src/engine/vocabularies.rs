@@ -1,12 +1,18 @@
 //! Keeps a command out of the log if a member could not decode it, because that member would have to stop.
 //!
-//! Members send each other a [`Vocabulary`]: the fields and variants of their command type. While those
-//! differ, as during a rolling upgrade, the leader compares each command with them. A member whose commands
-//! have no names may send none, and is then not checked.
+//! Members send each other a [`Vocabulary`]: the fields, variants and values of their command type. While
+//! those differ, as during a rolling upgrade, the leader compares each command with them. A member whose
+//! commands have no names may send none, and is then not checked.
+//!
+//! A name that any member lacks keeps the command out. A value that members cannot hold keeps it out only if
+//! the others are no quorum, so a canary that cannot read the other nodes' commands stops instead of blocking
+//! them.
 //!
 //! Names cannot tell whether a program reads a command. So a vocabulary also has the program's version, from
 //! which the leader finds the members that [transcode](super::transcoder) a newer node's commands. The
 //! comparison covers the members that cannot be asked.
+
+mod comparison;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -15,6 +21,7 @@ use bytes::Bytes;
 use quorate_core::schema::{Misfit, Shape, Vocabulary};
 use quorate_core::{BootId, NodeId, Time};
 
+use self::comparison::Comparison;
 use super::consensus::State;
 use super::stamped;
 use crate::types::envelope::{Control, Program, Unfit};
@@ -200,7 +207,7 @@ impl Vocabularies {
         let lowest = programs.iter().map(|program| program.version).fold(version, u32::min);
         // A leader that is cut off must wait too. What it appends now could be committed later, with the
         // votes of older members.
-        if lowest > revision.application && (!unknown.is_empty() || !reaches_quorum(state)) {
+        if lowest > revision.application && (!unknown.is_empty() || !reaches_quorum_without(state, &[])) {
             unknown.retain(|node| transcodes(state, *node).is_some());
             self.refresh(state, &unknown);
             return Oldest::Unknown;
@@ -231,7 +238,7 @@ impl Vocabularies {
         hello.is_some_and(|(_, hello)| !hello.has_vocabulary())
     }
 
-    /// On a leader: why the command must not enter the log, if a member lacks one of its names.
+    /// On a leader: why the command must not enter the log, if members cannot decode it.
     #[inline]
     pub(super) fn check(&mut self, state: &mut State, author: Author, command: &[u8]) -> Option<Unfit> {
         if self.differ { self.check_each_member(state, author, command) } else { None }
@@ -257,13 +264,25 @@ impl Vocabularies {
         let peers = peers.filter(|(node, _)| is_in_contact(state, **node));
         let members = peers.map(|(node, peer)| (*node, &peer.described)).chain([(state.node(), own)]);
 
-        let mut unfit: Option<Unfit> = None;
+        let mut by_name: Option<Unfit> = None;
+        let mut by_value: Option<Unfit> = None;
         for (member, described) in members.filter(|(_, described)| described.bytes != proposer.bytes) {
-            if let Some(reason) = misfit(command, &proposer.vocabulary, &described.vocabulary) {
-                unfit.get_or_insert(Unfit { reason, members: Vec::new() }).members.push(member);
+            let found = misfits(command, &described.vocabulary.shapes);
+            if found.is_empty() {
+                continue;
+            }
+            // The proposer has decoded the command. So a misfit with its own vocabulary is a skipped field, or
+            // hand-written serde code.
+            let own = misfits(command, &proposer.vocabulary.shapes);
+            let comparison =
+                Comparison { proposer: &proposer.vocabulary, member: &described.vocabulary, found, own };
+            if let Some(reason) = comparison.unknown_name() {
+                by_name.get_or_insert(Unfit { reason, members: Vec::new() }).members.push(member);
+            } else if let Some(reason) = comparison.unreadable_value() {
+                by_value.get_or_insert(Unfit { reason, members: Vec::new() }).members.push(member);
             }
         }
-        let mut unfit = unfit?;
+        let mut unfit = by_name.or(by_value.filter(|unfit| !reaches_quorum_without(state, &unfit.members)))?;
         unfit.members.sort_unstable();
         self.refresh(state, &unfit.members);
         Some(unfit)
@@ -308,8 +327,11 @@ fn has_declared_more(state: &State, node: NodeId) -> bool {
     profile.is_some_and(|profile| profile.application > state.configuration().application_version())
 }
 
-fn reaches_quorum(state: &State) -> bool {
+fn reaches_quorum_without(state: &State, excluded: &[NodeId]) -> bool {
     state.configuration().has_quorum(|node| {
+        if excluded.contains(&node) {
+            return None;
+        }
         if node == state.node() {
             return Some(state.store());
         }
@@ -327,50 +349,7 @@ fn transcodes(state: &State, node: NodeId) -> Option<bool> {
 /// learn who is down.
 fn is_in_contact(state: &State, node: NodeId) -> bool {
     let Some(leadership) = state.leadership() else { return false };
-    let is_new = state.now.since(leadership.elected()) <= state.config.election_timeout_max;
-    leadership.peer(node).is_some_and(|peer| is_new || peer.is_reachable(state))
-}
-
-/// What keeps a member from decoding a command as its proposer meant it.
-fn misfit(command: &[u8], proposer: &Vocabulary, member: &Vocabulary) -> Option<String> {
-    let found = misfits(command, &member.shapes);
-    if found.is_empty() {
-        return None;
-    }
-    // The proposer has decoded the command. So a misfit with its own vocabulary is a skipped field, or
-    // hand-written serde code.
-    let own = misfits(command, &proposer.shapes);
-    let is_needed = |field: &String| member.is_exact && !member.removed.contains(field);
-    let is_newer = proposer.version > member.version;
-    // Otherwise the member has added the field.
-    let has_removed =
-        |field: &String| is_newer || (proposer.version == member.version && proposer.removed.contains(field));
-    // A vocabulary lists a field under each of its aliases, but a declaration or a skip names only one of
-    // them.
-    let is_optional = |field: &String| {
-        let mut aliases = aliases(&member.shapes, field);
-        aliases.any(|alias| !is_needed(alias) || own.contains(&Misfit::AbsentField(alias.clone())))
-    };
-    found.difference(&own).find_map(|misfit| match misfit {
-        Misfit::UnknownVariant(name) => Some(format!("their program lacks the variant `{name}`")),
-        Misfit::UnknownContent(name) => Some(format!("their program has no data in the variant `{name}`")),
-        Misfit::UnknownField(name) if is_needed(name) => {
-            Some(format!("their program lacks the field `{name}`"))
-        }
-        Misfit::AbsentField(name) if is_needed(name) && has_removed(name) && !is_optional(name) => {
-            Some(format!("their program needs the field `{name}`, which the proposer has removed or renamed"))
-        }
-        _ => None,
-    })
-}
-
-/// All names of the fields that are called `field`.
-fn aliases<'a>(shapes: &'a [Shape], field: &'a str) -> impl Iterator<Item = &'a String> {
-    shapes.iter().flat_map(move |shape| {
-        let fields = shape.names.iter().zip(&shape.field_ids);
-        let wanted = fields.clone().find(|(name, _)| *name == field).map(|(_, id)| id);
-        fields.filter(move |(_, id)| Some(*id) == wanted).map(|(name, _)| name)
-    })
+    leadership.peer(node).is_some_and(|peer| leadership.is_new(state) || peer.is_reachable(state))
 }
 
 /// Marks a proposal of a program whose version is not committed, so that a member with an older program

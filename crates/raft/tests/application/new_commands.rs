@@ -287,3 +287,61 @@ async fn the_oldest_of_three_versions_reads_a_command() {
     group.start(1, Counter::default()).await.unwrap();
     assert_eq!(group[1].read(|it| it.count).await, Ok(2));
 }
+
+#[derive(Serialize, Deserialize)]
+struct Deposit<T> {
+    amount: T,
+}
+
+/// Node 3 has another command type at the same version. Its command is refused, and no node stops.
+async fn assert_canary_is_refused<Before, After>(_: Before, command: After, reason: &str)
+where
+    Before: Serialize + DeserializeOwned + Send + 'static,
+    After: Serialize + DeserializeOwned + Send + 'static,
+{
+    let mut group = Group::new(|_| {}, |_| Counter::<Before>::default()).await;
+    let canary = upgrade::<Counter<After>>(&mut group, 3).await;
+    assert_incompatible(canary.propose(command).await, reason, &[1, 2]);
+    assert_eq!(group[2].read(|counter| counter.count).await, Ok(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_that_would_stop_the_majority_is_refused_at_the_same_version() {
+    #[derive(Serialize, Deserialize)]
+    struct Nothing {}
+
+    let old = || Deposit { amount: 1_u32 };
+    assert_canary_is_refused(old(), Deposit { amount: "1".to_owned() }, "`amount` has another type").await;
+    assert_canary_is_refused(old(), Deposit { amount: None::<u32> }, "`amount` has another type").await;
+    assert_canary_is_refused(old(), Deposit { amount: u64::MAX }, "`amount` has another type").await;
+    assert_canary_is_refused(old(), Deposit { amount: vec![1_u32] }, "`amount` has another type").await;
+    assert_canary_is_refused(old(), Nothing {}, "needs the field `amount`").await;
+    assert_canary_is_refused(1_u64, "1".to_owned(), "their commands have another type").await;
+    assert_canary_is_refused(1_u64, -1_i64, "their commands have another type").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_canary_with_a_wider_type_proposes_the_values_that_fit() {
+    let mut group = Group::new(|_| {}, |_| Counter::<Deposit<u32>>::default()).await;
+    let canary = upgrade::<Counter<Deposit<Option<u64>>>>(&mut group, 3).await;
+    assert_eq!(canary.propose(Deposit { amount: Some(u32::MAX.into()) }).await, Ok(1));
+    canary.transfer_leadership(3).await.unwrap();
+    assert_incompatible(canary.propose(Deposit { amount: None }).await, "`amount`", &[1, 2]);
+    assert_eq!(group[1].propose(Deposit { amount: 1 }).await, Ok(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_canary_that_cannot_read_a_command_stops_unless_the_quorum_needs_it() {
+    let mut group = Group::new(|_| {}, |_| Counter::<Deposit<u32>>::default()).await;
+    let canary = upgrade::<Counter<Deposit<String>>>(&mut group, 3).await;
+    group.stop(2).await;
+    pass(2).await;
+    group[1].transfer_leadership(1).await.unwrap();
+    assert_incompatible(group[1].propose(Deposit { amount: 1 }).await, "`amount`", &[3]);
+
+    group.start(2, Counter::default()).await.unwrap();
+    pass(2).await;
+    assert_eq!(group[1].propose(Deposit { amount: 1 }).await, Ok(1));
+    canary.stopped().await;
+    assert_eq!(group[2].propose(Deposit { amount: 1 }).await, Ok(2));
+}

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_core::schema::{Shape, ShapeKind};
+use quorate_core::schema::{Scalar, Shape, ShapeKind};
 use quorate_operator::report::TypeNames;
 use quorate_raft::state_machine::Command;
 
@@ -48,20 +48,14 @@ fn names_of(shape: &Shape, shapes: &[Shape]) -> BTreeSet<String> {
     names
 }
 
-/// Describes the type of a field, variant or element, such as `[text]`. An option counts as its content,
-/// because each reads the other's values.
+/// Describes the type of a field, variant or element, such as `[text]`.
 fn value_type(parent: &Shape, position: usize, shapes: &[Shape], depth_max: usize) -> String {
-    match parent.scalars.get(position).copied().flatten() {
-        // `Bytes` and `Vec<u8>` read each other's values.
-        Some("bytes") => return "[integer]".to_owned(),
-        Some(scalar) => return scalar.to_owned(),
-        None => {}
-    }
     let shape = parent.children.get(position).and_then(|child| shapes.get(*child as usize));
     let Some((shape, depth_max)) = shape.zip(depth_max.checked_sub(1)) else { return "_".to_owned() };
     let children = (0..shape.children.len()).map(|position| value_type(shape, position, shapes, depth_max));
     match shape.kind {
-        ShapeKind::Option => children.collect(),
+        ShapeKind::Scalar(scalar) => scalar_type(scalar),
+        ShapeKind::Option => format!("Option<{}>", String::from_iter(children)),
         ShapeKind::Sequence => format!("[{}]", Vec::from_iter(children).join(", ")),
         ShapeKind::Map => format!("{{{}}}", Vec::from_iter(children).join(" => ")),
         ShapeKind::Struct => "struct".to_owned(),
@@ -70,5 +64,19 @@ fn value_type(parent: &Shape, position: usize, shapes: &[Shape], depth_max: usiz
     }
 }
 
+fn scalar_type(scalar: Scalar) -> String {
+    match scalar {
+        Scalar::Bool => "bool".to_owned(),
+        Scalar::Char => "char".to_owned(),
+        Scalar::Text => "text".to_owned(),
+        // `Bytes` and `Vec<u8>` read each other's values.
+        Scalar::Bytes => "[u8]".to_owned(),
+        Scalar::F32 => "f32".to_owned(),
+        Scalar::F64 => "f64".to_owned(),
+        Scalar::Unsigned(bits) => format!("u{bits}"),
+        Scalar::Signed(bits) => format!("i{bits}"),
+    }
+}
+
 /// Collections can contain themselves.
-const DEPTH_MAX: usize = 4;
+const DEPTH_MAX: usize = 6;
