@@ -38,7 +38,6 @@ use crate::replication::context::metadata::Leftovers;
 use crate::replication::context::{Asker, Ctx, Deferred, Role};
 use crate::types::error::Refusal;
 use crate::types::io::{Event, Output};
-use crate::types::keyspace::Manner;
 use crate::types::message::{Answer, Ask, CallId, Epoch, Request};
 use crate::types::record::{Record, Stored, Traits, copy_digest};
 
@@ -107,7 +106,7 @@ pub(crate) enum Job {
 impl Replica {
     pub(crate) fn new(cx: &Ctx, counters: Counters) -> Self {
         let slots = KeyMap::with_hasher(KeyHasher::new(cx.store));
-        let arrivals = Arrivals::new(cx.store, cx.now);
+        let arrivals = Arrivals::new(cx.store, cx.now, counters.stamp_bound);
         Self {
             slots,
             unpersisted: VecDeque::new(),
@@ -363,8 +362,9 @@ impl Replica {
     /// Adds a change to the open batch.
     fn store(&mut self, cx: &mut Ctx, key: &Key, change: Change) -> Held {
         let mut held = Held::changed(change, cx.write_time());
-        if held.manner == Some(Manner::LastWriter) {
-            self.arrivals.note(key, cx.now);
+        if let Some(Record::LastWriter(latest)) = &held.record {
+            self.arrivals.note(key, cx.now, latest.stamp.hybrid);
+            self.counters.cover_stamp(cx, latest.stamp.hybrid);
         }
         let record = held.bytes.as_ref().map(|record| Stored::encode(record, held.written, key.into()));
         held.sequence = cx.outbox.write(Write::Record { key: key.clone(), record });

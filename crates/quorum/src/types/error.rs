@@ -209,10 +209,10 @@ pub enum Refusal {
     #[error("the replica is overloaded; retry later")]
     Overloaded,
     /// A timestamp is more than [`Config::drift_max`](crate::Config::drift_max) in the future, or the
-    /// coordinator's clock is wrong by more than that, or no peer has confirmed that clock. A read fails with
+    /// coordinator's clock is wrong by more than that, or too few peers have confirmed it. A read fails with
     /// it if the value has expired by half of the known clocks, and not by the other half.
     #[error(
-        "a timestamp or clock is off by more than `Config::drift_max`, or no peer has confirmed the clock; \
+        "a timestamp or clock is off by more than `Config::drift_max`, or too few peers have confirmed the clock; \
          synchronize the nodes' clocks, and check that the node reaches a peer"
     )]
     Drift,

@@ -210,6 +210,8 @@ pub(crate) const STATE_UNMERGED: StateName = StateName(20);
 pub(crate) const STATE_CATALOG: StateName = StateName(21);
 /// The 8-byte ID of the last process incarnation that was shut down. It is that incarnation's last write.
 pub(crate) const STATE_STOPPED: StateName = StateName(22);
+/// An 8-byte upper bound of the timestamps of the last-writer-wins records that were stored here.
+pub(crate) const STATE_STAMPS: StateName = StateName(23);
 
 /// An event for logs and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]

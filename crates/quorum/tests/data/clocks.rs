@@ -298,6 +298,9 @@ async fn two_of_five_nodes_that_restart_cut_off_with_a_fast_clock_take_no_put() 
         for key in 0..20 {
             let refusal = cluster.sessions(1).at(put_level).put(key.to_string(), "old").await.unwrap_err();
             assert_eq!(refusal.outcome(), quorate_core::Outcome::NotDone);
+            if cluster.sessions(1).at(put_level).get(key.to_string()).await.is_ok() {
+                assert!(refusal.to_string().contains("too few peers have confirmed the clock"), "{refusal}");
+            }
         }
         cluster.network.heal_all();
         sleep(2 * SECOND).await;

@@ -90,6 +90,34 @@ fn an_old_value_does_not_replace_a_corrupt_one_on_a_clock_that_was_set_back() {
     assert!(cluster.call(1, &k, read(Level::QUORUM)).is_err());
 }
 
+#[test]
+fn a_write_beside_a_corrupt_record_is_not_lost_when_all_clocks_were_set_back() {
+    for restarts in [false, true] {
+        let (mut cluster, k) = (SansIoCluster::new(3, 1, plain), key(LATEST, "k"));
+        (1..=3).for_each(|node| skew(&mut cluster, node, Duration::from_secs(3600)));
+        cluster.crash(1);
+        cluster.call(2, &k, put("first", Level::QUORUM)).expect("two are up");
+        cluster.sync_all();
+        cluster.crash(3);
+        cluster.run_for(Duration::from_secs(2));
+        (1..=3).for_each(|node| skew(&mut cluster, node, Duration::from_secs(3600 - 40)));
+        if restarts {
+            cluster.crash(2);
+            cluster.start(2, Start::Found);
+        }
+        cluster.start(1, Start::Found);
+        cluster.run_for(Duration::from_secs(2));
+        cluster.damage(2, &k);
+        cluster.call(1, &k, put("second", Level::QUORUM)).expect_err("node 3 may have a later timestamp");
+
+        cluster.run_for(Duration::from_secs(45));
+        cluster.call(1, &k, put("third", Level::QUORUM)).expect("the clocks have caught up");
+        cluster.start(3, Start::Found);
+        cluster.run_for(Duration::from_secs(2));
+        assert_eq!(values(cluster.call(3, &k, read(Level::ALL))).0, [bytes("third")]);
+    }
+}
+
 type Change = fn(&mut Config);
 
 /// Unusable durations are rejected at construction instead of overflowing later.

@@ -9,13 +9,12 @@ mod sessions;
 mod values;
 
 use bytes::Bytes;
-use quorate_core::NodeId;
 use quorate_quorum::Level;
 use quorate_quorum::error::Error;
 use quorate_quorum::keyspace::Context;
 use quorate_quorum::protocol::{Action, Done, Success};
 
-use crate::cluster::{SansIoCluster, bytes};
+use crate::cluster::{bytes, owners_of};
 
 fn put(value: &str, level: Level) -> Action {
     Action::Put { level, value: Some(bytes(value)), context: Context::default() }
@@ -34,12 +33,4 @@ fn values(outcome: Result<Success, Error>) -> (Vec<Bytes>, Context) {
 
 fn put_after(value: &str, context: Context) -> Action {
     Action::Put { level: Level::QUORUM, value: Some(bytes(value)), context }
-}
-
-/// The replicas in preference order.
-pub(crate) fn owners_of(cluster: &SansIoCluster, key: &quorate_storage::Key) -> Vec<u64> {
-    use quorate_quorum::view::{Strategy, ZonedRendezvous};
-    let mut owners = Vec::new();
-    ZonedRendezvous.place(key, &cluster.view.members, cluster.view.replicas.into(), &mut owners);
-    owners.into_iter().map(NodeId::get).collect()
 }

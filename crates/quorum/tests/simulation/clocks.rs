@@ -13,7 +13,7 @@ use quorate_quorum::session::Token;
 use quorate_quorum::{Config, Level};
 use quorate_sim::{Run, Violation};
 
-use crate::cluster::{LATEST, SansIoCluster, bytes, key, plain};
+use crate::cluster::{LATEST, SansIoCluster, bytes, key, owners_of, plain};
 
 /// One run, which checks each rule on a cluster of its own.
 pub(super) fn simulate(run: &mut Run) -> Result<(), Violation> {
@@ -121,7 +121,7 @@ impl Clocks {
     /// holders are cut off or not while the key is deleted.
     fn check_replaced_disk(mut self) -> Result<(), Violation> {
         let k = key(LATEST, "k");
-        let owners = crate::node::owners_of(&self.cluster, &k);
+        let owners = owners_of(&self.cluster, &k);
         let (holders, others) = owners.split_at(owners.len() / 2 + 1);
         others.iter().for_each(|node| self.cluster.crash(*node));
         if let Err(error) = self.cluster.call(holders[0], &k, write(Some("earlier"), Level::QUORUM)) {

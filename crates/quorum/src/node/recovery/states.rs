@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::{BootId, NodeId, StoreId};
 use quorate_storage::error::{InvalidConfig, WireError};
 use quorate_storage::internal::checksum::Location;
@@ -23,7 +24,7 @@ use crate::types::config::{Config, Start};
 use crate::types::io::{
     STATE_ADDRESSES, STATE_CLOCK, STATE_DOTS, STATE_ENCODING, STATE_FEATURES, STATE_FILLING, STATE_FLOOR,
     STATE_JOINING, STATE_LOSSES, STATE_LOST, STATE_MARKS, STATE_ORDINALS, STATE_PLAN, STATE_ROSTER,
-    STATE_STANDING, STATE_STOPPED, STATE_UNMERGED, STATE_VIEW, STATE_VOTES,
+    STATE_STAMPS, STATE_STANDING, STATE_STOPPED, STATE_UNMERGED, STATE_VIEW, STATE_VOTES,
 };
 use crate::types::layout::Entry;
 use crate::types::message::addresses::Addresses;
@@ -168,6 +169,7 @@ impl States {
             reservations: Reservations { ordinals: number(STATE_ORDINALS)?, clock: number(STATE_CLOCK)? },
             counters: Counters::new(
                 number(STATE_FLOOR)?,
+                HybridStamp::from_u64(number(STATE_STAMPS)?),
                 entries.read(STATE_DOTS, dots)?.unwrap_or_default(),
             ),
             views: entries.read(STATE_VIEW, Views::decode)?,
@@ -244,7 +246,7 @@ pub(crate) fn is_caught_up(recovered: &Recovered) -> bool {
     matches!(standing, Ok(Some(Standing { is_caught_up: true, .. })))
 }
 
-const OPTIONAL: [StateName; 11] = [
+const OPTIONAL: [StateName; 12] = [
     STATE_FEATURES,
     STATE_FILLING,
     STATE_ENCODING,
@@ -256,4 +258,5 @@ const OPTIONAL: [StateName; 11] = [
     STATE_JOINING,
     STATE_UNMERGED,
     STATE_STOPPED,
+    STATE_STAMPS,
 ];

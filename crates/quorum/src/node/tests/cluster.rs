@@ -14,7 +14,7 @@ use quorate_quorum::protocol::{
 };
 use quorate_quorum::session::Token;
 use quorate_quorum::status::Event;
-use quorate_quorum::view::{Member, Zone};
+use quorate_quorum::view::{Member, Strategy, Zone, ZonedRendezvous};
 use quorate_quorum::{Config, View};
 use quorate_storage::io::WriteId;
 use quorate_storage::{Key, KeyspaceId, Recovered, Scanned, StateName, Write};
@@ -547,4 +547,11 @@ pub(crate) fn key(keyspace: KeyspaceId, name: &str) -> Key {
 
 pub(crate) fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
+}
+
+/// The replicas in preference order.
+pub(crate) fn owners_of(cluster: &SansIoCluster, key: &Key) -> Vec<u64> {
+    let mut owners = Vec::new();
+    ZonedRendezvous.place(key, &cluster.view.members, cluster.view.replicas.into(), &mut owners);
+    owners.into_iter().map(NodeId::get).collect()
 }

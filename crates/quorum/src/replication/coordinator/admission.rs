@@ -59,12 +59,12 @@ impl Coordinator {
 }
 
 impl Pending {
-    /// Whether a write that this node could finish alone waits for a peer to confirm the node's clock.
+    /// Whether a write has the replicas for its level, and waits for more peers to confirm this node's clock.
     pub(super) fn awaits_only_clock(&self, cx: &Ctx) -> bool {
         let is_paused = self.manner == Manner::LastWriter && matches!(self.phase, Phase::Pause { .. });
         is_paused
             && cx.clock_check != ClockCheck::Agrees
-            && self.can_meet_level(cx, |node| node == cx.config.node)
+            && self.can_meet_level(cx, |node| node == cx.config.node || cx.peer_clocks.contains_key(&node))
     }
 
     pub(super) fn can_meet_level(&self, cx: &Ctx, answers: impl Fn(NodeId) -> bool) -> bool {

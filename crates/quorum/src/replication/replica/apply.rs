@@ -193,13 +193,16 @@ impl Replica {
     }
 
     /// Whether a timestamp exceeds that of a damaged last-writer-wins record. If the record is corrupt, it
-    /// must exceed any that this replica can have admitted by the time `wall`.
+    /// must exceed any that the record can have had.
     fn is_later_than_damaged(&self, cx: &Ctx, key: &Key, stored: &Held, stamp: Stamp, wall: Time) -> bool {
         // An intact record from before the clock was set back may have been acknowledged.
         if let (Some(Manner::LastWriter), Some(bytes)) = (stored.manner, &stored.bytes) {
             return Some(stamp) > Record::stamp(bytes);
         }
-        stamp.hybrid.time() + self.arrivals.held(key, cx.now) > wall + cx.config.drift_max
+        // The bound does not cover a record that a backup or the previous release has stored. Such a record was
+        // at most `drift_max` ahead of the clock when it arrived.
+        stamp.hybrid > self.arrivals.stamp_bound(key)
+            && stamp.hybrid.time() + self.arrivals.held(key, cx.now) > wall + cx.config.drift_max
     }
 
     /// Replaces a damaged record with that of the other replicas.

@@ -1,11 +1,14 @@
 //! The replica's durable counters.
 
+use std::time::Duration;
+
 use bytes::BufMut;
+use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::{BootId, StoreId};
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128};
 
 use crate::replication::context::{Ctx, Deferred};
-use crate::types::io::{STATE_DOTS, STATE_FLOOR};
+use crate::types::io::{STATE_DOTS, STATE_FLOOR, STATE_STAMPS};
 use crate::types::record::Record;
 
 #[derive(Clone, Debug)]
@@ -13,6 +16,8 @@ pub(crate) struct Counters {
     /// The highest ballot or tag counter of a purged register. A register without a record continues above
     /// it.
     pub(super) floor: u64,
+    /// No last-writer-wins record that this release has stored here has a later timestamp.
+    pub(super) stamp_bound: HybridStamp,
     /// Changes at each restart or restore, and whenever this store drops dots that live on elsewhere.
     incarnation: u32,
     /// The highest counter among this actor's dots in purged records.
@@ -32,8 +37,12 @@ pub(crate) struct DotsEntry {
 }
 
 impl Counters {
-    pub(crate) fn new(floor: u64, DotsEntry { incarnation, purged_dots, batches }: DotsEntry) -> Self {
-        Self { floor, incarnation, purged_dots, batches, counted: 0 }
+    pub(crate) fn new(
+        floor: u64,
+        stamp_bound: HybridStamp,
+        DotsEntry { incarnation, purged_dots, batches }: DotsEntry,
+    ) -> Self {
+        Self { floor, stamp_bound, incarnation, purged_dots, batches, counted: 0 }
     }
 
     pub(crate) fn batches(&self) -> u64 {
@@ -84,6 +93,14 @@ impl Counters {
         }
     }
 
+    /// Raises the bound of the timestamps in the open batch, if a record in it needs that.
+    pub(super) fn cover_stamp(&mut self, cx: &mut Ctx, stamp: HybridStamp) {
+        if stamp > self.stamp_bound {
+            self.stamp_bound = HybridStamp::at(stamp.time() + STAMP_BOUND_STEP).max(stamp);
+            cx.outbox.write_state(STATE_STAMPS, &self.stamp_bound.as_u64().to_le_bytes());
+        }
+    }
+
     /// Counts the open batch, once.
     pub(super) fn count_batch(&mut self, cx: &mut Ctx, sequence: u64) {
         if std::mem::replace(&mut self.counted, sequence) != sequence {
@@ -111,3 +128,6 @@ impl Counters {
         cx.outbox.write_state(STATE_DOTS, &value)
     }
 }
+
+/// How far the bound of the timestamps is raised beyond a record's, so that few batches write it.
+const STAMP_BOUND_STEP: Duration = Duration::from_millis(500);
