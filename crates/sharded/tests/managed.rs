@@ -53,6 +53,24 @@ async fn a_cluster_of_an_earlier_release_shrinks_after_its_upgrade() {
     cluster.until(|status| status.ranges[0].partition.replicas().len() == 2).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_next_node_may_stop_as_soon_as_a_removal_has_returned() {
+    for is_permanent in [false, true] {
+        let mut cluster = ShardedCluster::new(3, follow_size::<3>).await;
+        cluster.kill(3).await;
+        let managed = cluster.servers[&1].managed();
+        let remove =
+            || if is_permanent { managed.drain_member(3.into()) } else { managed.remove_member(3.into()) };
+        remove().await.expect_err("two nodes are too few");
+
+        cluster.start(4).await;
+        cluster.ready().await;
+        remove().await.unwrap();
+        cluster.kill(2).await;
+        cluster.until(|status| status.ranges[0].partition.replicas().contains(&4.into())).await;
+    }
+}
+
 fn follow_size<const SIZE: usize>(config: &mut Config) {
     config.managed = Some(Managed::FollowsSize);
     config.replicas = SIZE;
