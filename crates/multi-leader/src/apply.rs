@@ -10,13 +10,16 @@ use super::context::Ctx;
 use super::entry::{Entry, State};
 use super::error::Error;
 use super::index::Stored;
-use super::io::{Context, Event, Reply, Seen};
-use super::prune::{is_long, merge_seen, unpruned_context};
+use super::io::{Event, Reply};
+use super::origins::is_long;
+use super::prune::{merge_seen, unpruned_context};
 use super::pull::Puller;
-use super::record::{Record, Version};
+use super::record::Record;
 use super::rewrite::{Originals, is_marker};
+use super::seen::{Context, Seen};
 use super::serve::Server;
 use super::stamp::{Clocks, lift, successor, time_of, tolerance};
+use super::version::Version;
 
 pub(crate) fn read(cx: &Ctx, key: &Bytes, record: &Record) -> Result<Reply, Error> {
     let latest = record.versions.iter().map(|version| version.stamp).max().unwrap_or_default();

@@ -3,7 +3,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bytes::Bytes;
 use quorate_storage::MergeFn;
 
-use super::record::Version;
+use super::version::Version;
 
 /// Resolves two or more concurrent values, given in ascending timestamp order.
 ///

@@ -12,20 +12,18 @@ use quorate_storage::io::Urgency;
 
 use super::config::Config;
 use super::error::Error;
-use super::evict::Evicted;
+use super::evicted::Evicted;
 use super::index::{Index, Slot, Stored, write_entry};
 use super::io::{CHANGES, Event, LONG, Output, RECORDS, REMOVED, Reply, RequestId};
 use super::knowledge::Knowledge;
 use super::message::{Header, Message, Payload};
 use super::metadata::{Counts, Identity, Metadata};
-use super::prune::is_long;
-use super::record::Version;
-use super::recovery::Pass;
-use super::repair::FetchReply;
+use super::origins::is_long;
+use super::purpose::Purpose;
 use super::roster::{Admission, Peers};
 use super::scope::Scope;
-use super::serve::{ChangesReply, PageReply};
 use super::stamp::{time_of, tolerance};
+use super::version::Version;
 
 /// The context that the node passes to a component with each call. It holds no component.
 #[derive(Clone, Debug)]
@@ -64,37 +62,6 @@ pub(crate) enum Deferred {
     Reply { id: RequestId, result: Result<Reply, Error> },
     Send { to: NodeId, message: Message },
     CaughtUp { with: NodeId, as_of: Time },
-}
-
-/// The purpose of a storage read.
-#[derive(Clone, Debug)]
-pub(crate) enum Purpose {
-    /// The records that the current batch of jobs needs.
-    Batch,
-    /// The oldest tombstones.
-    Evict,
-    /// A page of the index of long contexts.
-    Prune,
-    /// The change index, for a peer.
-    List(ChangesReply),
-    /// The records of these changes, for a peer.
-    Changed(ChangesReply, Vec<(u64, Bytes)>),
-    /// A page of the records, for a peer's resynchronization.
-    Page(PageReply),
-    /// The change index from this change on, to check a page against.
-    Audit(PageReply, u64),
-    /// Records for a peer whose copies are corrupt.
-    Fetch(FetchReply),
-    /// A page of an index or of the records, to load or rebuild the indexes.
-    Recover(Pass),
-}
-
-impl Purpose {
-    /// Whether the records are sent with the version vector from before the read, to show what they have
-    /// replaced.
-    pub(crate) const fn has_vector(&self) -> bool {
-        matches!(self, Self::Page(_) | Self::Fetch(_))
-    }
 }
 
 impl Ctx {

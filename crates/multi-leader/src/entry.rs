@@ -7,13 +7,13 @@ use quorate_core::NodeId;
 use super::context::Ctx;
 use super::index::{Slot, Stored, write_entry};
 use super::io::{CHANGES, RECORDS, REMOVED};
-use super::prune;
+use super::origins::is_candidate;
 use super::record::Record;
 
 pub(crate) struct Entry {
     pub(crate) stored: Stored,
     pub(crate) state: State,
-    /// The record as it was read, if its context may need [pruning](prune).
+    /// The record as it was read, if its context may need [pruning](super::prune).
     pub(crate) unpruned: Option<Record>,
 }
 
@@ -35,7 +35,7 @@ impl Entry {
         let change = cx.index.get(key).map_or(0, |slot| slot.change);
         match bytes.as_ref().and_then(|bytes| Stored::decode(key, bytes)) {
             Some(stored) if stored.change == change => {
-                let unpruned = prune::is_candidate(&stored.record).then(|| stored.record.clone());
+                let unpruned = is_candidate(&stored.record).then(|| stored.record.clone());
                 Self { stored, state: State::Unchanged, unpruned }
             }
             _ if change > 0 => {

@@ -1,7 +1,7 @@
 use quorate_core::{NodeId, Outcome};
 use thiserror::Error;
 
-use super::io::Seen;
+use super::seen::Seen;
 
 /// Why a request failed. [`outcome`](Self::outcome) tells whether it may have taken effect.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

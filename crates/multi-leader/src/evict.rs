@@ -1,18 +1,18 @@
 //! Evicts the oldest tombstones when there are more than `removed_max`.
 
 use bytes::Bytes;
-use quorate_clocks::VersionVector;
 use quorate_storage::Scanned;
 use quorate_storage::internal::outbox::number_key;
 
-use super::context::{Ctx, Purpose};
+use super::context::Ctx;
 use super::entry::{Entry, State};
-use super::horizon::Stability;
 use super::index::{IndexCorrupt, read_entry};
 use super::io::REMOVED;
 use super::jobs::{Job, Jobs};
 use super::pull::Puller;
+use super::purpose::Purpose;
 use super::serve::Server;
+use super::stability::Stability;
 use super::stamp::time_of;
 
 /// Chooses the tombstones to evict.
@@ -23,28 +23,6 @@ pub(crate) struct Evictor {
     oldest: u64,
     /// The tombstones up to this change must stay until the site's version vector grows.
     blocked: u64,
-}
-
-/// The deletes that this site has applied but has no tombstone for.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Evicted {
-    /// Covers all of them.
-    pub(crate) all: VersionVector,
-    /// Covers those learned in a resynchronization. They were never in the change index, so a peer that lacks
-    /// them must resynchronize too, whatever its position.
-    pub(crate) unlisted: VersionVector,
-    /// Whether this differs from the stored entry.
-    pub(crate) is_dirty: bool,
-}
-
-impl Evicted {
-    /// Takes over a peer's evicted deletes. `known` is what this site had applied before.
-    pub(crate) fn inherit(&mut self, theirs: &VersionVector, known: &VersionVector) {
-        let new = theirs.delta_since(known);
-        // Both are subsets of vectors that fit.
-        let _ = (self.all.merge(&new), self.unlisted.merge(&new));
-        self.is_dirty |= !new.is_empty();
-    }
 }
 
 impl Evictor {

@@ -3,8 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_clocks::VersionVector;
-use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::{NodeId, StoreId, Time};
 use quorate_storage::internal::restored;
 use quorate_storage::io::{Finished, Urgency, Work};
@@ -12,7 +10,8 @@ use quorate_storage::{KeyspaceId, StateName, Storage, StorageError, Tenant};
 
 use super::error::Error;
 use super::message::Message;
-use super::record::Version;
+use super::seen::{Context, Seen};
+use super::version::Version;
 
 /// An input to the sans-IO [`Node`](crate::protocol::Node).
 #[derive(Clone, Debug)]
@@ -94,26 +93,6 @@ pub enum Reply {
     Written,
     /// The key's state at this site.
     Read(Box<Seen>),
-}
-
-/// The result of a read: the resolved value, the siblings and their causal context.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Seen {
-    /// The value chosen by [`Conflicts`](super::Conflicts). With `Keep`, the latest one.
-    pub value: Option<Bytes>,
-    /// The concurrent values, in ascending timestamp order.
-    pub values: Vec<Bytes>,
-    /// The context for a write that replaces these values.
-    pub context: Context,
-}
-
-/// A causal context: the versions of a key that a client has read. It is valid at any site.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Context {
-    /// The versions that a write replaces.
-    pub versions: VersionVector,
-    /// Their latest timestamp. The write gets a later one.
-    pub latest: HybridStamp,
 }
 
 /// An event for logs and metrics.

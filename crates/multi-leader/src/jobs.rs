@@ -4,14 +4,16 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use quorate_clocks::VersionVector;
 use quorate_core::NodeId;
 use quorate_storage::Key;
 
-use super::context::{Ctx, Deferred, Purpose};
+use super::context::{Ctx, Deferred};
 use super::error::Error;
 use super::io::{RECORDS, Reply, Request, RequestId};
 use super::message::Page;
-use super::pull::Progress;
+use super::place::Place;
+use super::purpose::Purpose;
 use super::record::Record;
 
 /// A step that reads or changes records.
@@ -31,6 +33,16 @@ pub(crate) enum Job {
     Evict { key: Bytes, change: u64 },
     /// Prunes the long context of this change.
     Prune { key: Bytes, change: u64 },
+}
+
+/// Where a link stands once the records of a reply are merged. The fields are those of
+/// [`Changes`](super::message::Changes).
+#[derive(Clone, Debug)]
+pub(crate) struct Progress {
+    pub(crate) place: Place,
+    pub(crate) behind: u64,
+    pub(crate) known: Option<VersionVector>,
+    pub(crate) ages: Vec<u64>,
 }
 
 #[derive(Clone, Debug, Default)]

@@ -15,7 +15,7 @@ use quorate_storage::{Key, StateName, Storage, StorageError, Write};
 use super::config::Config;
 use super::conflicts::Conflicts;
 use super::epochs::Epochs;
-use super::evict::Evicted;
+use super::evicted::Evicted;
 use super::index::protected;
 use super::io::{
     LINKS, Recovered, STATE_COUNTS, STATE_EVICTED, STATE_IDENTITY, STATE_KNOWLEDGE, STATE_OWNER,

@@ -2,6 +2,8 @@
 //! polled.
 
 #[cfg(feature = "driver")]
+pub(crate) mod call;
+#[cfg(feature = "driver")]
 mod redundancy;
 
 use std::hash::{Hash, Hasher};
@@ -15,7 +17,7 @@ use quorate_storage::io::Finished;
 use super::batch::Batch;
 use super::catch_up::CatchUps;
 use super::config::Config;
-use super::context::{Ctx, Deferred, Purpose};
+use super::context::{Ctx, Deferred};
 use super::error::{Error, UNLINKED};
 use super::evict::Evictor;
 use super::index::IndexCorrupt;
@@ -25,6 +27,7 @@ use super::message::Payload;
 use super::metadata::{Counts, Metadata};
 use super::prune::Pruner;
 use super::pull::Puller;
+use super::purpose::Purpose;
 use super::recovery::Recovery;
 use super::repair::Repairs;
 use super::scope::Scope;
@@ -120,30 +123,6 @@ impl Node {
     /// Fails if `peer` is not in [`Config::links`].
     pub fn merge_with(&mut self, peer: NodeId) -> Result<(), Error> {
         self.cx.peers.allow_merge(peer).ok_or(UNLINKED)
-    }
-
-    /// Starts a call of a [`Site`](super::Site).
-    #[cfg(feature = "driver")]
-    pub(crate) fn call(
-        &mut self,
-        now: Time,
-        id: crate::protocol::RequestId,
-        call: super::site::Call,
-        deadline: Time,
-    ) {
-        use super::site::Call;
-        match call {
-            Call::Client(request) => self.handle(now, Input::Request { id, request }),
-            Call::CatchUp(peer) => {
-                // Advances the node's clock to the time of the call.
-                self.handle(now, Input::Deadline);
-                self.catch_ups.start(&mut self.cx, id, peer, deadline);
-            }
-            Call::Merge(peer) => {
-                let result = self.merge_with(peer).map(|()| crate::protocol::Reply::Written);
-                self.cx.reply(id, result);
-            }
-        }
     }
 
     /// Whether the indexes are loaded, so that requests are served.

@@ -16,12 +16,14 @@ use quorate_core::{StoreId, Time};
 use quorate_storage::Scanned;
 use quorate_storage::internal::outbox::next_page;
 
-use super::context::{Ctx, Purpose};
+use super::context::Ctx;
 use super::entry::{Entry, State};
 use super::epochs::store_tag;
 use super::index::{Stored, read_entry, write_entry};
 use super::io::LONG;
 use super::jobs::{Job, Jobs};
+use super::origins::{OLD_ORIGINS_MAX, OLD_ORIGINS_MIN, has_version, newest_counts, old_origins};
+use super::purpose::Purpose;
 use super::record::Record;
 use super::serve::Server;
 
@@ -78,16 +80,6 @@ impl Pruner {
             }
         }
     }
-}
-
-/// Whether the context is long enough to be pruned at the record's next change.
-pub(crate) fn is_candidate(record: &Record) -> bool {
-    record.context.len() > OLD_ORIGINS_MIN
-}
-
-/// Whether the context is long enough to be pruned without a further change.
-pub(crate) fn is_long(record: &Record) -> bool {
-    record.context.len() > OLD_ORIGINS_MAX && old_origins(record).len() >= OLD_ORIGINS_MAX
 }
 
 /// Prunes a record that has changed from `before` and is not stored yet.
@@ -174,36 +166,10 @@ fn evict(cx: &mut Ctx, key: &Bytes, context: &VersionVector, change: u64) -> boo
     true
 }
 
-/// The entries of the context that belong neither to a version nor to the last start of a store.
-fn old_origins(record: &Record) -> BTreeMap<StoreId, u64> {
-    let newest = newest_counts(record);
-    let is_old = |&(origin, count): &(StoreId, u64)| {
-        count < newest[&store_tag(origin)] && !has_version(record, origin)
-    };
-    record.context.iter().filter(is_old).collect()
-}
-
-/// The highest count of each store in the context. A store's write counter continues across its starts.
-fn newest_counts(record: &Record) -> BTreeMap<u64, u64> {
-    let mut newest = BTreeMap::new();
-    for (origin, count) in record.context.iter() {
-        newest.entry(store_tag(origin)).and_modify(|newest| *newest = count.max(*newest)).or_insert(count);
-    }
-    newest
-}
-
-fn has_version(record: &Record, origin: StoreId) -> bool {
-    record.versions.iter().any(|version| version.dot.actor() == origin)
-}
-
 fn without(context: &VersionVector, old: &BTreeMap<StoreId, u64>) -> Option<VersionVector> {
     VersionVector::from_counts(context.iter().filter(|(origin, _)| !old.contains_key(origin))).ok()
 }
 
-/// This many old origins are dropped if no peer has to resynchronize for it.
-const OLD_ORIGINS_MIN: usize = 4;
-/// This many are dropped even if an inactive peer has to.
-const OLD_ORIGINS_MAX: usize = 16;
 /// A pass pauses while more jobs than this wait.
 const QUEUED_JOBS_MAX: usize = 1024;
 const PAGE_BYTES: usize = 16 << 10;

@@ -16,7 +16,7 @@ use super::context::{Ctx, Deferred};
 use super::epochs::store_tag;
 use super::horizon::Horizon;
 use super::io::{Event, LINKS};
-use super::jobs::{Job, Jobs};
+use super::jobs::{Job, Jobs, Progress};
 use super::message::{Changes, Header, Message, Page, Payload, Pull};
 use super::metadata::Checkpoint;
 use super::place::Place;
@@ -29,15 +29,6 @@ use super::status::Lag;
 /// Pulls changes from each linked site, one reply at a time.
 #[derive(Clone, Debug)]
 pub(crate) struct Puller(BTreeMap<NodeId, Upstream>);
-
-/// Where a link stands once the records of a reply are merged. The fields are those of [`Changes`].
-#[derive(Clone, Debug)]
-pub(crate) struct Progress {
-    place: Place,
-    behind: u64,
-    known: Option<VersionVector>,
-    ages: Vec<u64>,
-}
 
 #[derive(Clone, Debug, Default)]
 struct Upstream {

@@ -11,19 +11,7 @@ use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::{Reader, ReaderExt};
 
 use super::conflicts::Conflicts;
-
-/// A write that no other write has replaced.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Version {
-    /// The write's ID: its origin and sequence number. A site derives a new origin from its store ID at each
-    /// start.
-    pub dot: Dot,
-    /// The origin's hybrid timestamp. Under last-writer-wins, the top six bits count how often the key's
-    /// timestamp had to overtake one from a wrong clock.
-    pub stamp: HybridStamp,
-    /// The value; `None` if the key was removed.
-    pub value: Option<Bytes>,
-}
+use super::version::Version;
 
 /// A key's current versions and causal context.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]

@@ -8,9 +8,10 @@ use bytes::Bytes;
 use quorate_storage::internal::outbox::next_page;
 use quorate_storage::{KeyspaceId, Scanned};
 
-use super::context::{Ctx, Purpose};
+use super::context::Ctx;
 use super::index::{Index, Slot, Stored, read_entry, write_entry};
 use super::io::{CHANGES, Event, RECORDS, REMOVED};
+use super::purpose::{Pass, Purpose};
 use super::repair::Repairs;
 
 /// Whether the indexes can be used.
@@ -20,15 +21,6 @@ pub(crate) enum Recovery {
     Due,
     Running,
     Done,
-}
-
-/// A recovery in progress.
-#[derive(Clone, Debug)]
-pub(crate) struct Pass {
-    keyspace: KeyspaceId,
-    saw_corruption: bool,
-    /// The keys of corrupt records that have no index entry.
-    unlisted: Vec<Bytes>,
 }
 
 impl Recovery {

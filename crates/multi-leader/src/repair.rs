@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_clocks::VersionVector;
 use quorate_core::{BootId, NodeId, Time};
 
-use super::context::{Ctx, Purpose};
+use super::context::Ctx;
 use super::entry::{Entry, State};
 use super::epochs::store_tag;
 use super::index::Stored;
@@ -15,6 +15,7 @@ use super::io::Event;
 use super::jobs::{Job, Jobs};
 use super::message::{Message, Payload};
 use super::pull::Puller;
+use super::purpose::{FetchReply, Purpose};
 use super::record::Record;
 use super::rewrite::Originals;
 use super::scope::Scope;
@@ -27,16 +28,6 @@ pub(crate) struct Repairs {
     call: u64,
     /// When each peer was last asked, and whether it has answered since.
     asked: BTreeMap<NodeId, (Time, bool)>,
-}
-
-/// A reply to a peer's fetch, while its records are read.
-#[derive(Clone, Debug)]
-pub(crate) struct FetchReply {
-    to: NodeId,
-    call: u64,
-    /// Each key, the writes applied for it, and whether it must have a record.
-    wanted: Vec<(Bytes, VersionVector, bool)>,
-    records: Vec<(Bytes, Record)>,
 }
 
 #[derive(Clone, Debug)]

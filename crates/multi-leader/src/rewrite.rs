@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use quorate_clocks::Dot;
 use quorate_clocks::hybrid::HybridStamp;
 
-use super::record::{Record, Version};
+use super::record::Record;
+use super::version::Version;
 
 /// The original of each rewritten version in a merge.
 #[derive(Default)]

@@ -21,18 +21,19 @@ use quorate_storage::internal::keys;
 use quorate_storage::internal::outbox::{next_page, number_key};
 
 use super::audit::Audit;
-use super::context::{Ctx, Purpose};
+use super::context::Ctx;
 use super::epochs::probe_mark;
-use super::horizon::ages;
 use super::index::{IndexCorrupt, Stored};
 use super::io::{CHANGES, RECORDS};
 use super::message::{Changes, Page, Payload, Pull};
 use super::oversized::Oversized;
 use super::place::Place;
 use super::pull::Puller;
+use super::purpose::{ChangesReply, PageReply, Purpose};
 use super::record::Record;
 use super::repair::Repairs;
 use super::resend::{InFlight, Repeat};
+use super::stability::ages;
 
 /// Answers the peers' pulls with changes, or with the pages of a resynchronization.
 #[derive(Clone, Debug, Default)]
@@ -63,32 +64,6 @@ struct Downstream {
     /// Whether a pull of this resynchronization was dropped because of a withheld record.
     has_waited: bool,
     in_flight: InFlight,
-}
-
-/// A page of a resynchronization, while it is read.
-#[derive(Clone, Debug)]
-pub(crate) struct PageReply {
-    to: NodeId,
-    call: u64,
-    place: Place,
-    /// The site's version vector and last change when the read began.
-    known: VersionVector,
-    last: u64,
-}
-
-/// A batch of changes, while it is read.
-#[derive(Clone, Debug)]
-pub(crate) struct ChangesReply {
-    to: NodeId,
-    call: u64,
-    place: Place,
-    /// The site's version vector, last change and ages when the first read began.
-    known: VersionVector,
-    last: u64,
-    ages: Vec<u64>,
-    /// The batch covers the changes after this one.
-    after: u64,
-    is_complete: bool,
 }
 
 impl Server {

@@ -16,11 +16,12 @@ use quorate_storage::internal::driver::cluster_name::ClusterName;
 use quorate_storage::internal::driver::host::{Running, open};
 use quorate_transport::{ProtocolId, Transport};
 
-pub(crate) use self::driven::Call;
 use super::config::Config;
 use super::error::Error;
-use super::io::{CHANGES, Context, Event, LINKS, LONG, RECORDS, REMOVED, Recovered, Reply, Request, Seen};
+use super::io::{CHANGES, Event, LINKS, LONG, RECORDS, REMOVED, Recovered, Reply, Request};
 use super::node::Node;
+use super::node::call::Call;
+use super::seen::{Context, Seen};
 use super::status::Status;
 use super::upgrade::upgrade;
 

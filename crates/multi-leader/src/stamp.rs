@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use quorate_clocks::hybrid::HybridStamp;
 
-use super::record::Version;
+use super::version::Version;
 
 /// The clocks of both ends of a link, in milliseconds.
 #[derive(Clone, Copy, Debug)]

@@ -15,7 +15,7 @@ use quorate_storage::internal::{owner, restored};
 use quorate_storage::{Key, KeyspaceId, Storage, StorageError, Write};
 
 use super::config::Config;
-use super::evict::Evicted;
+use super::evicted::Evicted;
 use super::index::{Stored, protected, read_entry, write_entry};
 use super::io::{
     CHANGES, LINKS, LONG, RECORDS, REMOVED, Recovered, STATE_COUNTS, STATE_IDENTITY, STATE_KNOWLEDGE,
@@ -23,7 +23,7 @@ use super::io::{
 };
 use super::knowledge::Knowledge;
 use super::metadata::{Checkpoint, Counts, Identity, corrupt, is_new, parse, read};
-use super::prune::is_long;
+use super::origins::is_long;
 
 /// For a custom driver: converts storage of format 1, which has no checksums, to the current format. Call it
 /// before each start, as `Site::start` does. It does not write to storage that is new or current.

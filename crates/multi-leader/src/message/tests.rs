@@ -12,7 +12,8 @@ use super::reserved::Reserved;
 use super::{Changes, Header, Message, Page, Payload, Pull, VALUE_MAX};
 use crate::Scope;
 use crate::place::Place;
-use crate::record::{Record, Version, put_vector, read_vector};
+use crate::record::{Record, put_vector, read_vector};
+use crate::version::Version;
 
 pub(super) fn header() -> Header {
     Header { boot: 1, wall: 2, witness: 3, digest: 4, roster: vec![(5, 6)] }

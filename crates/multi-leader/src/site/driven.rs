@@ -9,15 +9,9 @@ use quorate_storage::internal::driver::alarms::Alarm;
 use quorate_storage::internal::driver::host::{Effect, Hosted, Telemetry};
 use quorate_storage::io::Finished;
 
-use crate::protocol::{Input, Message, Node, Output, Reply, Request, RequestId};
+use crate::node::call::Call;
+use crate::protocol::{Input, Message, Node, Output, Reply, RequestId};
 use crate::{Error, Event, Status};
-
-/// A client's request, or an operator's call for which [`Input`] has no variant.
-pub enum Call {
-    Client(Request),
-    Merge(NodeId),
-    CatchUp(NodeId),
-}
 
 impl Hosted for Node {
     type Request = Call;
