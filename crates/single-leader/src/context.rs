@@ -3,13 +3,10 @@
 use bytes::Bytes;
 use quorate_core::{BootId, NodeId, StoreId, Time};
 use quorate_storage::KeyspaceId;
-use quorate_storage::internal::outbox;
 use quorate_storage::internal::outbox::Read;
 use quorate_storage::io::{ReadId, Urgency};
 
 use super::config::Config;
-use super::election::Candidacy;
-use super::entry::{Epoch, Mark};
 use super::error::Error;
 use super::format::{STATE_EPOCH, STATE_GROUP, STATE_SYNC};
 use super::io::{Event, Output, Reply, RequestId};
@@ -17,11 +14,10 @@ use super::log::Log;
 use super::message::{Message, Payload};
 use super::metadata::{EpochState, Group};
 use super::moment::Moment;
+use super::outbox::{Deferred, Outbox, Purpose};
+use super::role::Role;
 use super::stored_log::StoredLog;
 use super::sync_state::SyncState;
-use super::transfer::Fetch;
-
-pub(crate) type Outbox = outbox::Outbox<Output, Deferred, Purpose>;
 
 /// The context that the node passes to a component with each call. It holds no component.
 #[derive(Clone, Debug)]
@@ -48,62 +44,6 @@ pub(crate) struct Ctx {
     pub(crate) last_fetch: u64,
     pub(crate) log: StoredLog,
     pub(crate) out: Outbox,
-}
-
-/// A node's role in its epoch.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Role {
-    Leader,
-    Candidate(Candidacy),
-    Follower,
-}
-
-/// An action that waits until the preceding writes are durable.
-#[derive(Clone, Debug)]
-pub(crate) enum Deferred {
-    /// The log is durable up to `index`, unless it was truncated since.
-    LogSynced {
-        generation: u64,
-        index: u64,
-    },
-    EpochSynced(Epoch),
-    /// A message on the bulk lane. It is dropped if the epoch has changed.
-    Send {
-        to: NodeId,
-        epoch: Epoch,
-        payload: Box<Payload>,
-    },
-    CaughtUp,
-    /// The reply to a promotion.
-    Promoted {
-        id: RequestId,
-        epoch: Epoch,
-    },
-}
-
-/// The purpose of a storage read.
-#[derive(Clone, Debug)]
-pub(crate) enum Purpose {
-    /// Entries for a follower that is behind the cached tail.
-    Entries { to: NodeId, after: Mark },
-    /// The checksums for the [`Fetch`](Self::Fetch) that follows.
-    Checksums,
-    /// Records for a peer.
-    Fetch(Box<Fetch>),
-    /// This node's staged and installed copies of a key that is corrupt at the source of a transfer.
-    OwnCopies,
-    /// A page of the keys that wait for repair.
-    Repair,
-    /// The record and checksum of a key under repair.
-    Recheck,
-    /// A client's read.
-    Client(RequestId),
-    /// A page of unusable data to erase.
-    Clear(KeyspaceId),
-    /// A page that an installation erases or moves.
-    Install(KeyspaceId),
-    /// Entries that are rolled back.
-    Rollback,
 }
 
 impl Ctx {
@@ -133,7 +73,7 @@ impl Ctx {
     pub(crate) fn upstream(&self) -> Option<NodeId> {
         match &self.role {
             Role::Leader => None,
-            Role::Candidate(candidacy) => candidacy.donor(),
+            Role::Candidate(candidacy) => candidacy.donor,
             Role::Follower => self.other_leader(),
         }
     }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use quorate_core::{NodeId, StoreId, Time};
 
-use super::context::{Ctx, Role};
+use super::context::Ctx;
 use super::entry::{Epoch, Mark, NUMBER_MAX};
 use super::error::Error;
 use super::followers::Followers;
@@ -19,6 +19,7 @@ use super::metadata::Restore;
 use super::moment::Moment;
 use super::pull::Puller;
 use super::restart::Restart;
+use super::role::{Candidacy, Role};
 use super::sync_state::SyncState;
 
 #[derive(Clone, Debug)]
@@ -46,29 +47,6 @@ pub(crate) struct PreVote {
     began: Moment,
     /// The end of the leader's log at its first reply.
     target: Option<Mark>,
-}
-
-/// A promotion that begins, or has begun, an epoch.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(crate) struct Candidacy {
-    request: Option<RequestId>,
-    deadline: Time,
-    /// How many peers must be fenced.
-    needed: usize,
-    /// A rebuild waits until then, or until all peers follow, so that it can yield to a concurrent one.
-    not_before: Time,
-    /// The peer from which the candidate catches up.
-    donor: Option<NodeId>,
-}
-
-impl Candidacy {
-    pub(crate) fn donor(&self) -> Option<NodeId> {
-        self.donor
-    }
-
-    pub(crate) fn request(&self) -> Option<RequestId> {
-        self.request
-    }
 }
 
 impl Election {

@@ -9,13 +9,14 @@ use quorate_storage::Scanned;
 use quorate_storage::internal::outbox::{key_number, number_key};
 use quorate_storage::io::ReadId;
 
-use super::context::{Ctx, Purpose};
+use super::context::Ctx;
 use super::entry::Mark;
 use super::format::{LOG, read_segment};
 use super::io::Event;
 use super::log::{Log, batch};
 use super::message::{Entries, Payload, Pull};
 use super::moment::Moment;
+use super::outbox::Purpose;
 
 /// The nodes that have pulled in this epoch.
 #[derive(Clone, Debug, Default)]

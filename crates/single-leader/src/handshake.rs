@@ -7,7 +7,7 @@ use quorate_core::{BootId, NodeId, StoreId, Time};
 use super::context::Ctx;
 use super::entry::Mark;
 use super::message::{HandshakeId, Hello, Payload};
-use super::metadata::Settings;
+use super::settings::Settings;
 
 /// What is known about each peer, across epochs.
 #[derive(Clone, Debug, Default)]

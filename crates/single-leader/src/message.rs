@@ -14,7 +14,7 @@ use quorate_core::{BootId, NodeId, StoreId};
 
 use super::entry::{Epoch, Mark};
 use super::log::Base;
-use super::metadata::Settings;
+use super::settings::Settings;
 
 /// A message between the nodes of a group. A driver sends the result of [`encode`](Self::encode), and gives the
 /// recipient the result of [`decode`](Self::decode).
@@ -169,3 +169,6 @@ impl HandshakeId {
 pub(crate) const fn first_call(boot: BootId) -> u64 {
     boot.get() >> 1
 }
+
+/// How many keys one request lists.
+pub(crate) const FETCH_KEYS_MAX: usize = 256;

@@ -1,7 +1,5 @@
 //! The metadata entries and their encodings.
 
-use std::collections::BTreeSet;
-
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::{NodeId, Outcome, StoreId};
 use quorate_storage::error::{InvalidConfig, WireError};
@@ -10,10 +8,11 @@ use quorate_storage::internal::owner;
 use quorate_storage::internal::wire::Reader;
 use quorate_storage::{StateName, StorageError};
 
-use super::config::{Acknowledge, Config};
+use super::config::Config;
 use super::entry::{Epoch, Mark, put_epoch, put_mark, read_epoch, read_mark};
 use super::format::{STATE_BASE, STATE_EPOCH, STATE_FORMAT, STATE_GROUP, STATE_OWNER, STATE_SYNC};
 use super::log::{Base, Log, put_base, read_base};
+use super::settings::Settings;
 use super::sync_state::SyncState;
 
 /// The metadata entries, which a node writes together at its first start.
@@ -63,13 +62,6 @@ pub(crate) enum Restore {
     Copy = 1,
     /// The storage was restored from a backup file.
     Backup = 2,
-}
-
-/// The settings that decide which nodes hold an acknowledged write.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Settings {
-    pub(crate) acknowledge: Acknowledge,
-    pub(crate) members: BTreeSet<NodeId>,
 }
 
 impl Metadata {
@@ -211,41 +203,6 @@ impl EpochState {
         let leader = Some(NodeId::new(reader.u64()?)).filter(|_| is_known);
         let floor = read_mark(&mut reader)?;
         reader.finish().map(|()| Self { history, epoch, leader, has_led, is_trusted, floor })
-    }
-}
-
-impl Settings {
-    pub(crate) fn of(config: &Config) -> Self {
-        Self { acknowledge: config.acknowledge, members: config.members.clone() }
-    }
-
-    pub(crate) fn are_of(&self, config: &Config) -> bool {
-        self.acknowledge == config.acknowledge && self.members == config.members
-    }
-
-    /// The field of `config` that conflicts with a leader that has these settings. During a rolling change of
-    /// members, the other nodes list more members than the leader, never fewer.
-    pub(crate) fn mismatch(&self, config: &Config) -> Option<&'static str> {
-        if self.acknowledge.replicas(config.others()) != config.acknowledge.replicas(config.others()) {
-            return Some("acknowledge");
-        }
-        (!self.members.is_subset(&config.members)).then_some("members")
-    }
-
-    pub(crate) fn put(&self, out: &mut BytesMut) {
-        out.put_u8(self.acknowledge.replicas(u8::MAX.into()) as u8);
-        out.put_u32_le(self.members.len() as u32);
-        self.members.iter().for_each(|member| out.put_u64_le(member.get()));
-    }
-
-    pub(crate) fn read(reader: &mut Reader) -> Result<Self, WireError> {
-        let acknowledge = match reader.u8()? {
-            0 => Acknowledge::Asynchronous,
-            u8::MAX => Acknowledge::Synchronous,
-            replicas => Acknowledge::SemiSynchronous(replicas.into()),
-        };
-        let members = (0..reader.count(8)?).map(|_| reader.u64().map(NodeId::new));
-        Ok(Self { acknowledge, members: members.collect::<Result<_, _>>()? })
     }
 }
 

@@ -17,7 +17,7 @@ use quorate_storage::internal::{owner, restored};
 use quorate_storage::io::{Finished, Urgency};
 
 use super::config::{Acknowledge, Config, Start};
-use super::context::{Ctx, Deferred, Outbox, Purpose, Role};
+use super::context::Ctx;
 use super::election::{Election, campaign};
 use super::entry::{Change, encode};
 use super::error::Error;
@@ -28,11 +28,13 @@ use super::held::{Call, Held};
 use super::io::{Event, Input, Output, Promotion, Reply, Request, RequestId};
 use super::message::first_call;
 use super::metadata::{EpochState, Group, Metadata, Restore};
+use super::outbox::{Deferred, Outbox, Purpose};
 use super::pull::Puller;
 use super::reads::Reads;
 use super::records::{Installation, Records};
 use super::recovered::Recovered;
 use super::restart::Restart;
+use super::role::Role;
 use super::status::{Lag, Status};
 use super::stored_log::StoredLog;
 use super::sync_state::SyncState;
@@ -340,7 +342,7 @@ impl Node {
         if let Some(won) = campaign(&mut self.cx, &self.followers) {
             self.become_leader();
             let epoch = self.cx.state.epoch;
-            won.request().into_iter().for_each(|id| self.cx.out.defer(Deferred::Promoted { id, epoch }));
+            won.request.into_iter().for_each(|id| self.cx.out.defer(Deferred::Promoted { id, epoch }));
         }
     }
 

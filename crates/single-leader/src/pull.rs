@@ -8,7 +8,7 @@ use quorate_core::{BootId, NodeId, Time};
 use quorate_storage::io::ReadId;
 use quorate_storage::{KeyspaceId, Scanned};
 
-use super::context::{Ctx, Role};
+use super::context::Ctx;
 use super::entry::{Mark, decode};
 use super::followers::Followers;
 use super::io::Event;
@@ -19,6 +19,7 @@ use super::moment::Moment;
 use super::records::Records;
 use super::restart::Restart;
 use super::resync::Resync;
+use super::role::Role;
 use super::sync_state::SyncState;
 
 #[derive(Clone, Debug, Default)]

@@ -8,13 +8,14 @@ use quorate_core::Time;
 use quorate_storage::Key;
 use quorate_storage::io::ReadId;
 
-use super::context::{Ctx, Purpose};
+use super::context::Ctx;
 use super::entry::{Change, Epoch, Mark};
 use super::error::Error;
 use super::followers::Followers;
 use super::format::{is_intact, read_with_checksums};
 use super::io::{Freshness, Reply, RequestId};
 use super::moment::Moment;
+use super::outbox::Purpose;
 use super::repair::Repairs;
 use super::sync_state::SyncState;
 use super::tentative::{Need, Tentative, Visibility};

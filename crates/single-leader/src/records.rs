@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_storage::{KeyspaceId, Scanned};
 
-use super::context::{Ctx, Purpose};
+use super::context::Ctx;
 use super::entry::{Change, Epoch};
 use super::format::{CHECKSUMS, RECORDS, STAGED, Unverified, read_staged, record_writes, staged_write};
 use super::io::Event;
+use super::outbox::Purpose;
 use super::repair::Repairs;
 use super::sync_state::SyncState;
 

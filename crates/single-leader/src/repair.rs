@@ -15,11 +15,12 @@ use quorate_storage::internal::outbox::{Read, next_page};
 use quorate_storage::io::ReadId;
 use quorate_storage::{Key, Scanned, Write};
 
-use super::context::{Ctx, Purpose};
+use super::context::Ctx;
 use super::followers::Followers;
 use super::format::{CORRUPT, is_intact, read_with_checksums, record_writes};
 use super::io::Event;
 use super::message::{Fetched, Payload, Wanted};
+use super::outbox::Purpose;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Repairs {

@@ -8,9 +8,10 @@
 use quorate_core::Time;
 
 use super::config::{Acknowledge, Start};
-use super::context::{Ctx, Role};
+use super::context::Ctx;
 use super::entry::Mark;
 use super::handshake::Handshakes;
+use super::role::Role;
 use super::sync_state::SyncState;
 
 #[derive(Clone, Debug, Default)]

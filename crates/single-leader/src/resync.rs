@@ -23,13 +23,14 @@ use quorate_storage::{Key, KeyspaceId, Scanned};
 
 use self::rollback::Rollback;
 use self::staging::Staging;
-use super::context::{Ctx, Purpose};
+use super::context::Ctx;
 use super::entry::{Change, Epoch, Mark};
 use super::followers::Followers;
 use super::format::{CHECKSUMS, LOG, RECORDS, STAGED, Unverified, is_intact, read_staged};
 use super::io::Event;
 use super::log::Base;
 use super::message::{Fetched, Payload};
+use super::outbox::Purpose;
 use super::records::Records;
 use super::sync_state::SyncState;
 

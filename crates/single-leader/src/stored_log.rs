@@ -6,10 +6,10 @@ use std::ops::Deref;
 use bytes::{Bytes, BytesMut};
 use quorate_core::Time;
 
-use super::context::{Deferred, Outbox};
 use super::entry::Epoch;
 use super::format::{STATE_BASE, Segments};
 use super::log::{Base, Log, put_base};
+use super::outbox::{Deferred, Outbox};
 
 #[derive(Clone, Debug)]
 pub(crate) struct StoredLog {

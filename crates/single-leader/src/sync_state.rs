@@ -7,8 +7,7 @@ use quorate_storage::internal::wire::{Reader, ReaderExt};
 use quorate_storage::{Key, KeyspaceId};
 
 use super::format::{CHECKSUMS, RECORDS, STAGED};
-use super::message::{Fetched, Wanted};
-use super::transfer::FETCH_KEYS_MAX;
+use super::message::{FETCH_KEYS_MAX, Fetched, Wanted};
 
 /// How far a node is from being caught up. Only one that has caught up serves reads and counts for
 /// acknowledgements and promotions.

@@ -14,9 +14,10 @@ use quorate_storage::internal::checksum::TRAILER_BYTES;
 use quorate_storage::internal::outbox::{Read, ReadResult, next_page};
 use quorate_storage::io::ReadId;
 
-use super::context::{Ctx, Purpose};
+use super::context::Ctx;
 use super::format::{CHECKSUMS, RECORDS, expected_checksum, is_intact};
-use super::message::{Fetched, Payload, Wanted};
+use super::message::{FETCH_KEYS_MAX, Fetched, Payload, Wanted};
+use super::outbox::{Fetch, Purpose};
 use super::repair::Repairs;
 
 #[derive(Clone, Debug, Default)]
@@ -38,22 +39,6 @@ enum Page {
     Settled,
     /// The page has had a corrupt record since this time. A repeated request reads it again.
     Corrupt(Time),
-}
-
-/// Records that are being read for a peer.
-#[derive(Clone, Debug)]
-pub(crate) struct Fetch {
-    to: NodeId,
-    call: u64,
-    through: u64,
-    /// The requested keys; empty for a scan.
-    keys: Vec<Bytes>,
-    /// When the page was first found to have a corrupt record.
-    corrupt_since: Option<Time>,
-    /// Whether the peer has answered the handshake. An outdated one would take [`Fetched::corrupt`] for records.
-    is_verified: bool,
-    /// The result of the preceding read.
-    checksums: Option<ReadResult>,
 }
 
 /// The contents of a [`Fetched`].
@@ -219,6 +204,3 @@ fn verify_scan(records: Scanned, checksums: Scanned, bytes_max: usize) -> Verifi
     }
     Verified { next, ..page }
 }
-
-/// How many keys one request lists.
-pub(crate) const FETCH_KEYS_MAX: usize = 256;

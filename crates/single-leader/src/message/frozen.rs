@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::tests::{encoded, samples};
 use super::{Entries, Fetched, HandshakeId, Hello, Message, Payload};
-use crate::metadata::Settings;
+use crate::settings::Settings;
 use crate::{Acknowledge, Epoch, Mark};
 
 #[test]

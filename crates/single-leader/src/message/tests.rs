@@ -9,7 +9,7 @@ use quorate_storage::error::WireError;
 use super::wire::{hello_record, read_hello};
 use super::{Entries, Fetched, HandshakeId, Hello, Message, Payload, Position, Pull, Wanted};
 use crate::log::{Base, Run};
-use crate::metadata::Settings;
+use crate::settings::Settings;
 use crate::{Acknowledge, Config, Epoch, Mark};
 
 fn epoch(number: u64) -> Epoch {

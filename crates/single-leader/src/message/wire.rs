@@ -22,7 +22,7 @@ use quorate_storage::internal::wire::{NONE, Reader, ReaderExt, Writer};
 use super::{Entries, Fetched, HandshakeId, Hello, Message, Payload, Position, Pull, Wanted};
 use crate::entry::{Mark, put_epoch, put_mark, read_epoch, read_mark};
 use crate::log::{put_base, read_base};
-use crate::metadata::Settings;
+use crate::settings::Settings;
 
 impl Message {
     /// Encodes the message as a head and the byte strings that follow it, which are not copied.

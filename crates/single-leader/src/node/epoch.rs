@@ -3,12 +3,11 @@
 use quorate_core::NodeId;
 
 use super::Node;
-use crate::context::Role;
-use crate::election::Candidacy;
 use crate::entry::Epoch;
 use crate::io::Event;
 use crate::message::Payload;
 use crate::metadata::Restore;
+use crate::role::{Candidacy, Role};
 use crate::sync_state::SyncState;
 
 impl Node {

@@ -3,12 +3,12 @@
 use quorate_core::{BootId, NodeId, StoreId};
 
 use super::Node;
-use crate::context::Role;
 use crate::entry::Mark;
 use crate::handshake::Incarnation;
 use crate::io::Event;
 use crate::message::{HandshakeId, Hello, Message, Payload, Position, Pull};
 use crate::metadata::Restore;
+use crate::role::Role;
 use crate::sync_state::SyncState;
 
 impl Node {

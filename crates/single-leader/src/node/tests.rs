@@ -11,8 +11,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::log::{Base, Run};
 use crate::message::{Entries, Fetched, HandshakeId, Hello, Message, Payload, Position, Pull};
-use crate::metadata::Settings;
 use crate::protocol::{Input, Node, Output, RECORDS, Recovered, Reply, Request, RequestId};
+use crate::settings::Settings;
 use crate::{Acknowledge, Change, Config, Epoch, Error, Event, Mark, Promotion};
 
 /// A node whose storage requests complete at once.

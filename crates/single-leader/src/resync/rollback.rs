@@ -7,11 +7,12 @@ use quorate_storage::Scanned;
 use quorate_storage::internal::outbox::number_key;
 use quorate_storage::io::ReadId;
 
-use crate::context::{Ctx, Purpose};
+use crate::context::Ctx;
 use crate::entry::{Mark, decode};
 use crate::format::{LOG, read_segment};
 use crate::io::Event;
 use crate::log::Base;
+use crate::outbox::Purpose;
 
 #[derive(Clone, Debug)]
 pub(super) struct Rollback {
