@@ -13,7 +13,7 @@ use quorate_storage::backup::BackupInfo;
 use quorate_storage::internal::WholeFile;
 use quorate_storage::internal::file::{private, sync_name};
 
-use super::client::Contact;
+use super::client::{Admin, Contact};
 use super::wire::{Failure, Request};
 use super::{AdminError, BackupFile};
 
@@ -23,10 +23,41 @@ struct Partial {
     file: File,
 }
 
-pub(super) async fn download_all(
-    contact: &Contact<'_>,
-    directory: &Path,
-) -> Result<Vec<BackupFile>, AdminError> {
+impl Admin {
+    /// Downloads and verifies a backup of each member, while the store keeps serving. The directory must be
+    /// new or empty, and gets a file `node-ID.backup` for each. [`restore`](quorate_storage::backup::restore)
+    /// loads one file for its node.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future deletes the unfinished files. The nodes end their backups 15 s later.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError::IncompleteBackup`] if a member is down or has not caught up; the other members' files
+    /// stay. [`AdminError::Failed`] during a membership change, and [`AdminError::File`] if the directory
+    /// cannot be used.
+    pub async fn backup(&self, directory: impl AsRef<Path>) -> Result<Vec<BackupFile>, AdminError> {
+        download_all(&self.contact().await?, directory.as_ref()).await
+    }
+
+    /// Downloads and verifies one new file with the whole store, which one node makes as in
+    /// `Store::backup_whole_store`. It works while a member is down. [`BackupInfo::read_whole_store`]
+    /// verifies the file again later.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future deletes the unfinished file. The node ends its backup 15 s later.
+    ///
+    /// # Errors
+    ///
+    /// [`AdminError::Failed`] if the file exists or cannot be written, or if a key has no quorum.
+    pub async fn backup_whole_store(&self, file: impl AsRef<Path>) -> Result<BackupInfo, AdminError> {
+        download_whole_store(&self.contact().await?, file.as_ref()).await
+    }
+}
+
+async fn download_all(contact: &Contact<'_>, directory: &Path) -> Result<Vec<BackupFile>, AdminError> {
     let view = contact.status().await.view;
     if view.next.is_some() {
         return Err(
@@ -93,10 +124,7 @@ async fn download(
     Ok((BackupFile { node, path, bytes }, info))
 }
 
-pub(super) async fn download_whole_store(
-    contact: &Contact<'_>,
-    path: &Path,
-) -> Result<BackupInfo, AdminError> {
+async fn download_whole_store(contact: &Contact<'_>, path: &Path) -> Result<BackupInfo, AdminError> {
     let download = new_download_id()?;
     let mut file = WholeFile::create(path).await.map_err(Failure::not_done)?;
     for part in 0.. {

@@ -2,20 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_core::{NodeId, Outcome};
-use quorate_storage::backup::BackupInfo;
 use quorate_transport::error::AddressError;
 use quorate_transport::{Message, ProtocolId, Transport};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::wire::{Call, Failure, Report, Request, Response};
-use super::{ADMIN_PROTOCOL, AdminError, BackupFile, ClusterStatus, NodeStatus, Role, backup};
+use super::{ADMIN_PROTOCOL, AdminError, ClusterStatus, NodeStatus, Role};
 use crate::types::config::Seed;
 use crate::types::procedure::{Completed, MemberChange};
 use crate::types::view::{Member, View};
@@ -103,38 +101,6 @@ impl Admin {
         self.run_on(contact.node, Request::RaiseReplicas).await
     }
 
-    /// Downloads and verifies a backup of each member, while the store keeps serving. The directory must be
-    /// new or empty, and gets a file `node-ID.backup` for each. [`restore`](quorate_storage::backup::restore)
-    /// loads one file for its node.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future deletes the unfinished files. The nodes end their backups 15 s later.
-    ///
-    /// # Errors
-    ///
-    /// [`AdminError::IncompleteBackup`] if a member is down or has not caught up; the other members' files
-    /// stay. [`AdminError::Failed`] during a membership change, and [`AdminError::File`] if the directory
-    /// cannot be used.
-    pub async fn backup(&self, directory: impl AsRef<Path>) -> Result<Vec<BackupFile>, AdminError> {
-        backup::download_all(&self.contact().await?, directory.as_ref()).await
-    }
-
-    /// Downloads and verifies one new file with the whole store, which one node makes as in
-    /// `Store::backup_whole_store`. It works while a member is down. [`BackupInfo::read_whole_store`]
-    /// verifies the file again later.
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future deletes the unfinished file. The node ends its backup 15 s later.
-    ///
-    /// # Errors
-    ///
-    /// [`AdminError::Failed`] if the file exists or cannot be written, or if a key has no quorum.
-    pub async fn backup_whole_store(&self, file: impl AsRef<Path>) -> Result<BackupInfo, AdminError> {
-        backup::download_whole_store(&self.contact().await?, file.as_ref()).await
-    }
-
     async fn run(&self, request: Request) -> Result<Completed, AdminError> {
         self.run_on(self.contact().await?.node, request).await
     }
@@ -148,7 +114,7 @@ impl Admin {
     }
 
     /// Looks for a node until the timeout.
-    async fn contact(&self) -> Result<Contact<'_>, AdminError> {
+    pub(super) async fn contact(&self) -> Result<Contact<'_>, AdminError> {
         let deadline = Instant::now() + self.timeout;
         let mut misses = BTreeMap::new();
         loop {

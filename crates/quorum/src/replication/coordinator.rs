@@ -27,6 +27,7 @@ mod hedging;
 mod late_acks;
 mod pending;
 mod percentile;
+mod progress;
 mod promises;
 mod read;
 mod read_repair;

@@ -9,9 +9,8 @@ use quorate_storage::Key;
 use quorate_storage::io::Urgency;
 
 use super::Background;
+use super::progress::{Updating, WriteOrder};
 use super::round::{Entry, Round, State};
-use super::update::Updating;
-use super::write_order::WriteOrder;
 use crate::replication::context::Ctx;
 use crate::types::error::{Error, Refusal};
 use crate::types::keyspace::Manner;

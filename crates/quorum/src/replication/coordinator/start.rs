@@ -10,9 +10,9 @@ use quorate_storage::Key;
 
 use super::Coordinator;
 use super::pending::{Origin, Pending, Phase, Target, empty_tally};
+use super::progress::WriteOrder;
 use super::round::Round;
 use super::sloppy;
-use super::write_order::WriteOrder;
 use crate::replication::context::Ctx;
 use crate::replication::peers::Peers;
 use crate::types::config::unions;

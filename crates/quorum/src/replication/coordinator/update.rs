@@ -10,9 +10,9 @@
 //!    [confirms](Coordinator::confirm_update) the update.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_core::{NodeId, StoreId};
 
 use super::pending::{Pending, Phase};
+use super::progress::{Applier, Unconfirmed};
 use super::{Coordinator, First, MALFORMED, UNEXPECTED};
 use crate::replication::context::Ctx;
 use crate::replication::replica::Ticket;
@@ -20,30 +20,6 @@ use crate::types::error::{Error, Refusal};
 use crate::types::message::{Answer, Ask, Reply};
 use crate::types::operation::{Action, Context, Done};
 use crate::types::record::{Record, Takeover};
-
-/// How far an update has come.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Updating {
-    /// The tickets that have not been used. Once the level is met, they are in the order of preference.
-    tickets: Vec<(NodeId, Ticket)>,
-    applier: Option<Applier>,
-    pub(super) unconfirmed: Option<Box<Unconfirmed>>,
-}
-
-/// An update that has met its level, and that a read must confirm.
-#[derive(Clone, Debug)]
-pub(super) struct Unconfirmed {
-    record: Bytes,
-    done: Done,
-}
-
-/// The replica that was asked to apply the update.
-#[derive(Clone, Debug)]
-struct Applier {
-    node: NodeId,
-    /// Its entry in the roster at that time.
-    store: Option<(u32, StoreId)>,
-}
 
 impl Coordinator {
     pub(super) fn on_ticket(
@@ -176,7 +152,7 @@ impl Pending {
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::Time;
+    use quorate_core::{StoreId, Time};
 
     use super::*;
     use crate::types::crdt::{State, Update};

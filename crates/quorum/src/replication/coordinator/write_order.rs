@@ -30,18 +30,6 @@ use crate::types::keyspace::Manner;
 use crate::types::message::{Answer, Ask, Reply};
 use crate::types::record::Record;
 
-/// What a last-writer-wins write knows about the timestamps of its key.
-#[derive(Clone, Debug, Default)]
-pub(super) struct WriteOrder {
-    /// The timestamp that the write's next one must exceed.
-    pub(super) highest: HybridStamp,
-    /// Whether enough replicas have answered that `highest` covers each write that was acknowledged before
-    /// this one began.
-    is_complete: bool,
-    /// The replicas that have answered the current round with a later timestamp, instead of acknowledging.
-    pub(super) superseded_at: Vec<NodeId>,
-}
-
 impl Pending {
     /// Whether the write must ask for the replicas' timestamps before it gets its own. A sloppy write does
     /// not if it expects too few answers.
