@@ -9,6 +9,7 @@
 // node.
 
 mod admin;
+mod attempt;
 mod config;
 mod error;
 mod exchange;
@@ -16,6 +17,7 @@ pub(crate) mod feed;
 mod link;
 mod local;
 mod measures;
+mod poll_state;
 mod polls;
 mod protocol;
 mod server;
@@ -34,12 +36,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use self::admin::{Admin, MemberHealth};
+use self::attempt::Answer;
 pub use self::config::{ClientConfig, ServerConfig};
 pub use self::error::ClientError;
 use self::feed::Subscription;
 use self::feed::streams::{Origin, Streams};
 pub(crate) use self::link::Link;
-use self::link::{Answer, Effect, Route};
+use self::link::{Effect, Route};
 use self::protocol::Request;
 pub(crate) use self::protocol::describe;
 pub use self::protocol::{CLIENT_PROTOCOL, FEED_PROTOCOL};

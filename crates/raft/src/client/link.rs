@@ -15,13 +15,13 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::admin::messages::{self, MemberList};
+use super::attempt::{Answer, attempt_locally};
 use super::exchange::Exchange;
-use super::polls::Polls;
+use super::poll_state::Polls;
 use super::protocol::{Code, Failure, Reply, Request};
 use super::server::Responder;
 use super::servers::{Choice, Servers};
-use super::{ClientConfig, ClientError, Consistency, in_task, local};
-use crate::engine::Slot;
+use super::{ClientConfig, ClientError, Consistency, in_task};
 use crate::types::read_token::ReadToken;
 
 pub(crate) struct Link {
@@ -302,7 +302,7 @@ impl Link {
         let servers = match &self.route {
             Route::Local(responder) => {
                 // Boxed, to keep the future of a remote call small.
-                return Box::pin(local::attempt(responder, request, Instant::now() + limit)).await;
+                return Box::pin(attempt_locally(responder, request, Instant::now() + limit)).await;
             }
             Route::Remote(servers) => servers,
         };
@@ -480,15 +480,6 @@ impl Link {
     fn seen(&self) -> MutexGuard<'_, Seen> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// A server's answer, and the token that covers it.
-pub(super) struct Answer {
-    pub(super) bytes: Bytes,
-    /// From a node in this process, this can take the place of `bytes`.
-    pub(super) response: Option<Slot>,
-    pub(super) token: ReadToken,
-    pub(super) server: NodeId,
 }
 
 /// Moves on from a silent server when the caller gives up first. Under a short outer timeout, no attempt

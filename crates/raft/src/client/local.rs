@@ -6,44 +6,17 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use quorate_core::NodeId;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep};
 
-use super::link::{Answer, Attempts, Effect, Link, Route, retry_backoff};
-use super::protocol::{Code, Failure, Reply, Request};
-use super::server::{Caller, Responder};
+use super::attempt::{Answer, within};
+use super::link::{Attempts, Effect, Link, Route, retry_backoff};
+use super::protocol::{Code, Request};
+use super::server::Responder;
 use super::{ClientError, Consistency};
 use crate::types::read_token::ReadToken;
 use crate::types::state_machine::QueryContext;
-
-/// One attempt of a request.
-pub(super) async fn attempt(
-    responder: &Responder,
-    request: &Request,
-    deadline: Instant,
-) -> Result<Answer, Failure> {
-    let server = responder.id();
-    let caller = Caller::local(server);
-    if let (Request::Propose { once, version, command, is_urgent }, true) =
-        (request, responder.is_canonical())
-    {
-        let slot = within(deadline, responder.propose(caller, *once, *version, command.clone(), *is_urgent))
-            .await??;
-        return Ok(Answer {
-            bytes: Bytes::new(),
-            response: Some(slot),
-            token: responder.read_token(),
-            server,
-        });
-    }
-    // Boxed, because it holds the futures of all kinds of request.
-    let Reply { token, result, .. } =
-        within(deadline, responder.respond(caller, request.clone()).boxed()).await?;
-    result.map(|bytes| Answer { bytes, response: None, token, server })
-}
 
 impl Link {
     /// Sends an idempotent request, and takes the first answer.
@@ -118,10 +91,6 @@ impl Link {
         };
         self.admit(call).await
     }
-}
-
-async fn within<T>(deadline: Instant, call: impl Future<Output = T>) -> Result<T, Failure> {
-    timeout_at(deadline, call).await.map_err(|_| Code::InDoubt.because("the call timed out"))
 }
 
 /// Much longer than a commit takes, and much shorter than a lease's renewal may take.

@@ -1,54 +1,20 @@
 //! Fetches pages of the change feed, from a follower if the client can reach one.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_ok;
 use quorate_core::NodeId;
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ClientError;
-use super::link::{Answer, Effect, Link, Route};
-use super::protocol::{self, Code, Failure, Reply, Request};
+use super::attempt::Answer;
+use super::link::{Effect, Link, Route};
+use super::protocol::{self, Code, Failure, POLL_WAIT, Reply, Request};
 use super::servers::Servers;
 use crate::node::feed::buffer::{Cursor, Page};
 use crate::node::feed::key_set::KeySet;
 use crate::types::read_token::ReadToken;
-
-pub(super) struct Polls {
-    /// Limits the polls that wait on the server for events.
-    waiting: Semaphore,
-    /// For the streams that exceed `waiting`.
-    brief: Semaphore,
-    follower: Mutex<Follower>,
-}
-
-#[derive(Default)]
-struct Follower {
-    node: Option<NodeId>,
-    /// Selects the next candidate. Clients start at different ones.
-    turn: u64,
-    /// When the client last looked for a follower.
-    searched: Option<Instant>,
-    /// When the client last checked that the follower keeps up.
-    checked: Option<Instant>,
-}
-
-impl Polls {
-    pub(super) fn new(waiting_max: usize, client: u64) -> Self {
-        let follower = Mutex::new(Follower { turn: client, ..Follower::default() });
-        Self { waiting: Semaphore::new(waiting_max), brief: Semaphore::new(BRIEF_MAX), follower }
-    }
-
-    pub(super) fn chosen_follower(&self) -> Option<NodeId> {
-        self.follower().node
-    }
-
-    fn follower(&self) -> MutexGuard<'_, Follower> {
-        self.follower.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 impl Link {
     /// Returns a page, and the token that names its log.
@@ -169,10 +135,7 @@ impl Link {
     }
 }
 
-/// How long a server holds a poll. A subscriber notices a frozen server after this and `attempt_timeout`.
-pub(super) const POLL_WAIT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(100);
-const BRIEF_MAX: usize = 32;
 const SEARCH_INTERVAL: Duration = Duration::from_secs(3);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const LAG_MAX: Duration = Duration::from_millis(500);

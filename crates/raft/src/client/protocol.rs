@@ -452,6 +452,9 @@ fn put_optional_bytes(out: &mut impl BufMut, bytes: Option<&[u8]>) {
     }
 }
 
+/// How long a server holds a poll. A subscriber notices a frozen server after this and `attempt_timeout`.
+pub(super) const POLL_WAIT: Duration = Duration::from_secs(2);
+
 const REQUEST_VERSION: u8 = 2;
 const REPLY_VERSION: u8 = 1;
 const TEXT_CHARS_MAX: usize = 1024;

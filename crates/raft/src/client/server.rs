@@ -5,6 +5,7 @@ mod application;
 mod backup;
 mod calls;
 mod handle;
+mod readiness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -9,7 +9,8 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::ClientError;
-use super::link::{Answer, Attempts, Effect, Link, Route};
+use super::attempt::Answer;
+use super::link::{Attempts, Effect, Link, Route};
 use super::protocol::{Code, OpenedSession, Request};
 use crate::types::session_id::SessionId;
 

@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::lease::{Interest, Releasing};
 use super::table::{Reply, Request};
-use super::{Access, Lease, LockError, NAME_BYTES_MAX, RETRY_PAUSE, TTL, VALUE_BYTES_MAX, remote};
+use super::waiting::wait_for;
+use super::{Access, Lease, LockError, NAME_BYTES_MAX, RETRY_PAUSE, TTL, VALUE_BYTES_MAX};
 use crate::ProposeError;
 use crate::client::Borrowed;
 use crate::error::Misconfiguration;
@@ -158,8 +159,7 @@ impl Claim {
         let coordinator = match &self.access {
             Access::Member(coordinator) => coordinator,
             Access::Remote(client) => {
-                let _ = remote::wait_for(client, &self.name, |held| held.is_some_and(|it| it.id == self.id))
-                    .await;
+                let _ = wait_for(client, &self.name, |held| held.is_some_and(|it| it.id == self.id)).await;
                 return;
             }
         };

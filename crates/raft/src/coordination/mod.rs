@@ -13,6 +13,7 @@ mod monitor;
 mod observer;
 mod remote;
 mod table;
+mod waiting;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -5,7 +5,8 @@ use tokio::time::sleep;
 
 use super::claim::race;
 use super::table::Held;
-use super::{Access, Coordinator, LockError, LockTable, RETRY_PAUSE, remote};
+use super::waiting::wait_for;
+use super::{Access, Coordinator, LockError, LockTable, RETRY_PAUSE};
 use crate::ReadError;
 
 /// The leader of an election, or the holder of a lock.
@@ -52,7 +53,7 @@ impl Observer {
                 .unwrap_or(Err(ReadError::Stopped.into())),
             Access::Remote(client) => {
                 let is_new = |held: Option<&Held>| self.seen != Some(held.cloned().map(Held::holder));
-                let held = remote::wait_for(client, &self.name, is_new).await?;
+                let held = wait_for(client, &self.name, is_new).await?;
                 Ok(self.seen.insert(held.map(Held::holder)).clone())
             }
         }

@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_transport::Transport;
-use tokio::time::sleep;
 
 use super::claim::{self, Wait};
 use super::table::Held;
-use super::{Access, Holder, Lease, LockError, LockTable, Observer, RETRY_PAUSE};
+use super::{Access, Holder, Lease, LockError, LockTable, Observer};
 use crate::client::{Client, ClientConfig, ClientError, Servers};
 
 /// Locks and elections on a remote group of [`Coordinator`](super::Coordinator)s. Clones share the
@@ -85,26 +84,5 @@ impl LockClient {
 impl From<Client<LockTable>> for LockClient {
     fn from(client: Client<LockTable>) -> Self {
         Self(client)
-    }
-}
-
-/// Waits until a name's holder satisfies `until`, also through outages.
-pub(super) async fn wait_for(
-    client: &Client<LockTable>,
-    name: &str,
-    until: impl Fn(Option<&Held>) -> bool,
-) -> Result<Option<Held>, ClientError> {
-    loop {
-        match client.query_and_subscribe(name.to_owned()).await {
-            Ok((held, _)) if until(held.as_ref()) => return Ok(held),
-            // Whatever ends the wait, the next query finds the truth.
-            Ok((_, handovers)) => {
-                if handovers.with_keys(name).next().await.is_err() {
-                    sleep(RETRY_PAUSE).await;
-                }
-            }
-            Err(error) if error.is_transient() => sleep(RETRY_PAUSE).await,
-            Err(error) => return Err(error),
-        }
     }
 }

@@ -9,11 +9,13 @@
 //! | finding and replacing a corrupt log | `maintenance`, `healer`, `identities` |
 
 mod backups;
+mod device;
 mod errors;
 mod files;
 mod healer;
 mod identities;
 mod maintenance;
+mod mutex;
 mod recovery;
 mod restored;
 mod shared;
@@ -28,10 +30,12 @@ use quorate_core::NodeId;
 use quorate_wal::disk::{Directory, Disk};
 use quorate_wal::{Error as WalError, StreamId};
 
+use self::device::Device;
 use self::errors::{damaged, failed, opening, reading};
 use self::files::{Files, root_cause};
 use self::healer::Healer;
-use self::shared::{Device, Shared, lock};
+use self::mutex::lock;
+use self::shared::Shared;
 use self::writes::Limits;
 use super::claim::Token;
 use super::layout::{decode_entry, decode_state, encode_state};

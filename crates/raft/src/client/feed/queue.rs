@@ -1,17 +1,21 @@
 //! The events that a stream has fetched for one subscription.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Waker;
 
 use bytes::Bytes;
+use tokio::sync::mpsc::UnboundedSender;
 
 use super::FeedError;
-use super::streams::StreamSender;
 use crate::node::feed::Keys;
 use crate::node::feed::buffer::{Cursor, Events, Page, RECORD_OVERHEAD_BYTES};
 use crate::types::entry::Index;
 use crate::types::read_token::ReadToken;
+
+/// Adds queues to a stream. Each queue holds one, so the stream ends with its last queue, and their number
+/// bounds the channel.
+pub(super) type StreamSender = UnboundedSender<Weak<Queue>>;
 
 pub(super) struct Queue {
     pub(super) keys: Keys,

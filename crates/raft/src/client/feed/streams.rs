@@ -12,11 +12,11 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::{UnboundedReceiver, WeakUnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep_until};
 
 use super::FeedError;
-use super::queue::Queue;
+use super::queue::{Queue, StreamSender};
 use crate::client::{Link, runtime_id};
 use crate::node::feed::buffer::{Buffer, Cursor, Page};
 use crate::node::feed::key_set::KeySet;
@@ -42,10 +42,6 @@ pub(super) enum Kind {
     /// For queues that have a backlog, so that it does not delay the others.
     Behind,
 }
-
-/// Adds queues to a stream. Each queue holds one, so the stream ends with its last queue, and their number
-/// bounds the channel.
-pub(super) type StreamSender = UnboundedSender<Weak<Queue>>;
 
 type WeakStreamSender = WeakUnboundedSender<Weak<Queue>>;
 

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 
 use super::Caller;
 use super::backup::Downloads;
-use super::calls::caught_up;
+use super::readiness::caught_up;
 use crate::client::admin::messages::{AdminRequest, Health, MemberList, encode};
 use crate::client::protocol::{Code, Failure};
 use crate::engine::{History, RoleKind};

@@ -3,25 +3,22 @@
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use quorate_core::{NodeId, Outcome};
-use quorate_driver::Handle;
 use quorate_transport::Transport;
-use tokio::time::timeout;
 
 use super::administration::Administration;
+use super::readiness::ready;
 use super::{Application, Caller, URGENT_BYTES_MAX};
 use crate::client::Consistency;
 use crate::client::admin::messages::{self, AdminRequest, MemberList};
-use crate::client::polls::POLL_WAIT;
-use crate::client::protocol::{self, Code, Failure, OpenedSession, Reply, Request};
+use crate::client::protocol::{self, Code, Failure, OpenedSession, POLL_WAIT, Reply, Request};
 use crate::engine::status::Availability;
 use crate::engine::{Priority, ReadLevel, Slot, Status, panic_text};
 use crate::node::AnyNode;
-use crate::types::error::{DISPUTE, ProposeError, ReadError};
+use crate::types::error::{ProposeError, ReadError};
 use crate::types::read_token::ReadToken;
 use crate::types::session_id::SessionId;
 use crate::types::state_machine::QueryContext;
@@ -260,35 +257,6 @@ fn answers_without_leader(node: &AnyNode, consistency: Consistency) -> bool {
     }
 }
 
-/// Admits a user's request, which a dispute refuses.
-async fn ready(node: &AnyNode) -> Result<Status, Failure> {
-    let status = caught_up(node).await?;
-    if status.is_disputed {
-        return Err(Code::Disputed.because(DISPUTE));
-    }
-    Ok(status)
-}
-
-/// Waits briefly for an election. A refusal tells the client that the request had no effect, which a timeout
-/// would not.
-pub(super) async fn caught_up(node: &AnyNode) -> Result<Status, Failure> {
-    // If nothing commits, no other node would do better, and reads and the member list still work.
-    let is_ready =
-        |status: &Status| status.is_caught_up() || status.availability == Availability::CommitStalled;
-    let status = node.status();
-    if is_ready(&status) {
-        return Ok(status);
-    }
-    match Box::pin(timeout(READY_WAIT, node.wait(is_ready))).await {
-        Ok(status) => status.map_err(|reason| Code::Closed.because(reason)),
-        Err(_) => {
-            let why =
-                node.health().err().map_or_else(|| "it was not ready".to_owned(), |why| why.to_string());
-            Err(Code::Elsewhere.because(format!("node {}: {why}", node.id())))
-        }
-    }
-}
-
 impl From<ProposeError> for Failure {
     fn from(error: ProposeError) -> Self {
         let code = match &error {
@@ -322,6 +290,5 @@ impl From<ReadError> for Failure {
     }
 }
 
-const READY_WAIT: Duration = Duration::from_millis(250);
 /// The most sessions that one request closes. The others expire.
 const CLOSED_MAX: usize = 1024;

@@ -9,7 +9,7 @@ use quorate_wal::disk::Disk;
 
 use super::backups;
 use super::errors::{failed, reading};
-use super::shared::lock;
+use super::mutex::lock;
 use crate::storage::streams::{ScratchFile, WriteBackup};
 use crate::storage::{SnapshotFiles, StorageError};
 use crate::types::entry::Index;

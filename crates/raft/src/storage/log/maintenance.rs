@@ -7,9 +7,10 @@ use std::time::Duration;
 use quorate_wal::disk::Disk;
 use quorate_wal::{Error as WalError, Scrub};
 
+use super::device::Device;
 use super::errors::failed;
 use super::files::group_of;
-use super::shared::{Device, lock};
+use super::mutex::lock;
 use crate::storage::StorageError;
 use crate::storage::health::{Findings, Maintenance, TICK};
 use crate::types::identity::Identity;

@@ -3,7 +3,7 @@
 use quorate_wal::disk::Disk;
 
 use super::errors::failed;
-use super::shared::lock;
+use super::mutex::lock;
 use super::{Log, identities};
 use crate::storage::layout::{ENTRY_HEAD_BYTES, encode_entry, encode_state};
 use crate::storage::outline::Outline;
