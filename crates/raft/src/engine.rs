@@ -18,10 +18,12 @@ mod driven;
 #[cfg(all(feature = "driver", feature = "typed"))]
 pub(crate) mod measures;
 mod member_list;
+mod panics;
 mod parts;
 
 pub(crate) mod event;
 mod flush;
+mod greeting;
 mod handshake;
 mod interface;
 
@@ -29,9 +31,11 @@ mod proposals;
 mod readiness;
 
 mod repair;
+mod report;
 
 #[cfg(feature = "driver")]
 mod seeded;
+mod sender;
 mod setup;
 #[cfg(feature = "driver")]
 pub(crate) mod silence;
@@ -64,13 +68,15 @@ pub(crate) use self::applier::History;
 pub(crate) use self::applier::framing::application_version_of;
 pub use self::applier::{Answer, Applier, ApplyError, SnapshotView};
 #[cfg(feature = "driver")]
-pub(crate) use self::applier::{Answers, Slot, panic_text, recorded_poison};
+pub(crate) use self::applier::{Answers, Slot, recorded_poison};
 pub use self::command::EncodedCommand;
 pub(crate) use self::command::Priority;
 pub(crate) use self::event::{Event, RoleKind};
 pub use self::interface::{
     AdminRequest, Committed, Input, LoadPurpose, LoadRequest, Output, ProposalId, ReadId, ReadLevel,
 };
+#[cfg(feature = "driver")]
+pub(crate) use self::panics::panic_text;
 #[cfg(feature = "driver")]
 pub(crate) use self::seeded::{Formation, Overview};
 #[cfg(feature = "driver")]

@@ -12,9 +12,10 @@ use super::consensus::leader_transfer::{LeaderTransfer, successor};
 use super::interface::CALLS_MAX;
 use super::member_list::{self, MemberList};
 use super::readiness::Readiness;
+use super::report::report;
 use super::stop_checks::StopChecks;
 use super::versions::{self, Versions};
-use super::{AdminRequest, Output, handshake};
+use super::{AdminRequest, Output, greeting};
 use crate::types::envelope::Control;
 use crate::types::error::{AdminError, Misconfiguration};
 use crate::types::membership::{Change, Configuration, Members, Report};
@@ -322,7 +323,7 @@ impl Admin {
                     for node in nodes {
                         let address = next.members.get(node).map_or("", |member| &member.address);
                         state.set_address(node, next.version, address);
-                        handshake::greet_new_member(state, context.versions, context.clocks, node);
+                        greeting::greet_new_member(state, context.versions, context.clocks, node);
                     }
                 }
                 Ok(Step::Send(control)) => {
@@ -384,7 +385,7 @@ impl Admin {
 
 /// A leader's report, once it can give a true one.
 pub(super) fn answer_query(state: &State, versions: &Versions, stop_checks: &StopChecks) -> Option<Report> {
-    can_report(state).then(|| member_list::report(state, versions, stop_checks))
+    can_report(state).then(|| report(state, versions, stop_checks.is_reserved(state)))
 }
 
 /// Whether this node leads, and knows what is committed and which peers are reachable.

@@ -31,9 +31,8 @@ use self::facts::Facts;
 use self::in_memory::InMemory;
 use self::machine::TypedMachine;
 use self::on_disk::InDatabase;
-pub(super) use self::poison::caught;
 #[cfg(feature = "driver")]
-pub(crate) use self::poison::{panic_text, recorded_poison};
+pub(crate) use self::poison::recorded_poison;
 use self::replicated::ApplyState;
 #[cfg(feature = "driver")]
 pub(crate) use self::slot::{Answers, Slot};

@@ -5,11 +5,12 @@
 
 use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
 use quorate_core::{NodeId, Time};
 
 use super::Event;
 use super::consensus::State;
-use super::stamped::is_stamped;
+use super::stamped::{is_stamped, with_stamp};
 use crate::types::entry::{Entry, EntryPayload};
 use crate::types::state_machine::ledger::Stamp;
 use crate::types::state_machine::{nanos, unix_nanos};
@@ -79,8 +80,13 @@ impl Clocks {
         self.compare(state);
     }
 
+    /// On a leader: fills in the clocks of a stamped command.
+    pub(super) fn stamp(&self, state: &State, command: Bytes) -> Bytes {
+        if is_stamped(&command) { with_stamp(command, self.read(state)) } else { command }
+    }
+
     /// On a leader: the stamp for a command that it appends now.
-    pub(super) fn read(&self, state: &State) -> Stamp {
+    fn read(&self, state: &State) -> Stamp {
         let led =
             state.leadership().map_or(Duration::ZERO, |leadership| state.now.since(leadership.elected()));
         let wall = self.agreed.map_or(0, |agreed| reading(agreed, state.now));

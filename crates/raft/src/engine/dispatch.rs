@@ -4,9 +4,9 @@
 use quorate_core::NodeId;
 
 use super::consensus::replication;
-use super::handshake::Sender;
 use super::parts::Parts;
 use super::proposals::Forward;
+use super::sender::Sender;
 use super::sleep::{self, Wake};
 use super::{Engine, Event, admin, admission, member_list};
 use crate::types::envelope::{Contents, Control, ControlMessage, Envelope, Hello, Program, Transcoding};

@@ -2,8 +2,9 @@
 
 use super::consensus::leader_transfer::successor;
 use super::consensus::{membership, replication};
+use super::report::report;
 use super::sleep::Wake;
-use super::{Committed, Engine, Output, handshake, member_list};
+use super::{Committed, Engine, Output, greeting};
 
 impl Engine {
     /// Turns the inputs since the last flush into outputs: one write and one broadcast, however many there
@@ -74,7 +75,7 @@ impl Engine {
         let (admin, mut context) = parts.admin_with_context(&mut consensus.transfer);
         admin.poll(state, &mut context);
         if membership::may_reconfigure(state, &consensus.transfer) && self.reconfigure() {
-            handshake::greet_new_members(&mut self.state, &self.parts.versions, &self.parts.clocks);
+            greeting::greet_new_members(&mut self.state, &self.parts.versions, &self.parts.clocks);
         }
         if !self.parts.proposals.has_accepted() {
             self.consensus.transfer.drained(self.state.node());
@@ -105,7 +106,7 @@ impl Engine {
             return true;
         }
         if membership::has_work(state) {
-            let report = member_list::report(state, &parts.versions, &parts.stop_checks);
+            let report = report(state, &parts.versions, parts.stop_checks.is_reserved(state));
             return membership::take_next_step(state, parts, &report);
         }
         if !parts.versions.is_ahead_of_cluster(state) {

@@ -2,17 +2,18 @@
 
 mod takeover;
 
-use quorate_core::{ClusterId, NodeId, StoreId, Time};
+use quorate_core::{ClusterId, NodeId, Time};
 
 use self::takeover::Takeover;
 use super::admin::Admin;
+use super::admission;
 use super::clocks::Clocks;
-use super::consensus::State;
-use super::consensus::bootstrap;
+use super::consensus::{State, bootstrap};
+use super::greeting::{greet, own_hello, send};
+use super::sender::Sender;
 use super::versions::Versions;
-use super::{Output, admission};
 use crate::types::entry::{Index, Term};
-use crate::types::envelope::{Control, Header, Hello, LogState, Profile};
+use crate::types::envelope::{Control, Hello, LogState};
 use crate::types::error::Misconfiguration;
 use crate::types::identity::Identity;
 
@@ -27,16 +28,6 @@ pub(super) struct Handshake {
     takeover: Takeover,
     /// The transport's cluster ID, if it is named.
     pub(super) cluster_name: Option<ClusterId>,
-}
-
-/// The sender of a control message.
-pub(super) struct Sender {
-    pub(super) node: NodeId,
-    pub(super) term: Term,
-    pub(super) store: StoreId,
-    pub(super) header: Header,
-    /// Whether its log belongs to this node's cluster.
-    pub(super) shares_origin: bool,
 }
 
 impl Handshake {
@@ -254,22 +245,6 @@ impl Handshake {
     }
 }
 
-/// Greets a node that this one is adding, or has just added.
-pub(super) fn greet_new_member(state: &mut State, versions: &Versions, clocks: &Clocks, to: NodeId) {
-    greet(state, versions, clocks, to, true);
-}
-
-/// On a leader that has appended a configuration: greets the peers that it has never heard from. They need
-/// its address to answer.
-pub(super) fn greet_new_members(state: &mut State, versions: &Versions, clocks: &Clocks) {
-    for node in state.peers() {
-        let peer = state.leadership().and_then(|leadership| leadership.peer(node));
-        if peer.is_some_and(|peer| peer.heard.is_none()) {
-            greet_new_member(state, versions, clocks, node);
-        }
-    }
-}
-
 /// Tells a candidate this node's clock, which it needs for its first stamp.
 pub(super) fn send_profile(
     state: &mut State,
@@ -286,41 +261,6 @@ pub(super) fn send_profile(
 fn needs_profile(state: &State, versions: &Versions, clocks: &Clocks, node: NodeId) -> bool {
     let is_missing = versions.reported(state, node).is_none();
     is_missing || versions.is_ahead_of_cluster(state) || clocks.is_in_doubt()
-}
-
-fn greet(state: &mut State, versions: &Versions, clocks: &Clocks, to: NodeId, is_adding: bool) {
-    send(state, to, own_hello(state, versions, clocks, to, is_adding));
-}
-
-fn send(state: &mut State, to: NodeId, hello: Hello) {
-    if let Some(address) = state.contacts.alternate_address(to, state.config.addresses.get(&to)) {
-        state.outbox.push(Output::SetAddress { node: to, address });
-    }
-    state.send_control(to, Control::Hello(hello));
-}
-
-fn own_hello(state: &State, versions: &Versions, clocks: &Clocks, to: NodeId, is_adding: bool) -> Hello {
-    let node = state.node();
-    let configuration = state.configuration();
-    let profile = Profile { application: versions.declared(state), wall: clocks.for_hello(state.now) };
-    // A peer could not take back an address from an entry that is later overwritten.
-    let previous =
-        state.log.configuration_at(configuration.version.saturating_sub(1).max(state.log.commit()));
-    let records = configuration.members.get(node).zip(previous.members.get(node));
-    let is_moving = records.is_some_and(|(new, old)| new.address != old.address);
-    Hello {
-        is_reply: false,
-        format: versions.hello_format(),
-        version: configuration.version,
-        address: if is_moving { String::new() } else { state.contacts.address(node).to_owned() },
-        receiver_is_member: state.is_member(to) || is_adding,
-        bootstrap: state.config.initial_members(),
-        awaits: state.hard().vote,
-        joining: state.identity().joining,
-        has_leader: state.leader().is_some(),
-        predecessors: configuration.predecessors.clone(),
-        profile: Some(profile),
-    }
 }
 
 /// Reports that no leader can be elected, if half of the voters have come back with other disks.

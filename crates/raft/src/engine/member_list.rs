@@ -12,12 +12,13 @@ use super::clocks::Clocks;
 use super::consensus::leader_transfer::LeaderTransfer;
 use super::consensus::{State, membership};
 use super::repair::Repairs;
+use super::report::report;
 use super::sleep::Sleep;
 use super::stop_checks::StopChecks;
 use super::versions::Versions;
-use super::{Event, handshake};
+use super::{Event, greeting};
 use crate::types::entry::Index;
-use crate::types::membership::{Configuration, Members, Replica, Report};
+use crate::types::membership::{Configuration, Members};
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct MemberList {
@@ -41,7 +42,7 @@ struct Lag {
 
 impl MemberList {
     pub(super) fn members(&self, state: &State, versions: &Versions, stop_checks: &StopChecks) -> Members {
-        let mut report = report(state, versions, stop_checks);
+        let mut report = report(state, versions, stop_checks.is_reserved(state));
         // The commit index is unknown after a restart, so a node without a leader shows its newest
         // configuration.
         if state.leader().is_none() {
@@ -107,7 +108,7 @@ impl MemberList {
         let is_new = committed.version > self.announced && !committed.is_joint();
         if is_new {
             self.announced = committed.version;
-            let members = report(state, versions, stop_checks).members(state.leader());
+            let members = report(state, versions, stop_checks.is_reserved(state)).members(state.leader());
             state.event(Event::MembersChanged(self.duplicates.mark(state, members)));
         }
         is_new
@@ -120,7 +121,7 @@ impl MemberList {
         versions: &Versions,
         stop_checks: &StopChecks,
     ) {
-        let report = report(state, versions, stop_checks);
+        let report = report(state, versions, stop_checks.is_reserved(state));
         self.track_lag(state);
         if report.configuration.is_joint() {
             return;
@@ -163,33 +164,6 @@ pub(super) fn change_requested(
     let is_supported =
         version == state.configuration().application_version() || versions.supported(state) >= Some(version);
     if is_supported && membership::record_goals(state, transfer, next) {
-        handshake::greet_new_members(state, versions, clocks);
+        greeting::greet_new_members(state, versions, clocks);
     }
-}
-
-/// The committed configuration and, on a leader, the state of each replica.
-pub(super) fn report(state: &State, versions: &Versions, stop_checks: &StopChecks) -> Report {
-    let mut configuration = state.log.committed_configuration().clone();
-    // A restored node has no recorded address.
-    for (node, member) in configuration.members.iter_mut().filter(|(_, member)| member.address.is_empty()) {
-        member.address = state.config.addresses.get(node).cloned().unwrap_or_default();
-    }
-    let version = |node| configuration.revision.and(versions.reported(state, node));
-    let own = Replica {
-        store: state.store(),
-        lag: state.is_leader().then_some(0),
-        // No change may rely on a node that is about to stop.
-        caught_up: !stop_checks.is_reserved(state),
-        application: version(state.node()),
-    };
-    let mut replicas = BTreeMap::from([(state.node(), own)]);
-    if let Some(leadership) = state.leadership() {
-        for (node, peer) in leadership.peers().iter() {
-            let Some(store) = peer.store else { continue };
-            let lag = peer.is_reachable(state).then(|| state.log.commit().saturating_sub(peer.matched));
-            let caught_up = leadership.is_caught_up(state, peer) && !peer.is_absent(state);
-            replicas.insert(*node, Replica { store, lag, caught_up, application: version(*node) });
-        }
-    }
-    Report { configuration, replicas }
 }

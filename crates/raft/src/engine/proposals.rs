@@ -22,7 +22,6 @@ use super::command::{EncodedCommand, Priority};
 use super::consensus::applying::Applying;
 use super::consensus::replication::{self, Replication};
 use super::consensus::{Consensus, State};
-use super::stamped::stamp;
 use super::transcoder::Transcoder;
 use super::vocabularies::{Author, Oldest, Vocabularies, mark_as_newer};
 use super::{Committed, Output, ProposalId};
@@ -797,7 +796,7 @@ impl From<Unfit> for ProposeError {
 fn command_entry(state: &State, clocks: &Clocks, index: Index, command: Bytes) -> Entry {
     Entry {
         id: EntryId::new(state.term(), index),
-        payload: EntryPayload::Command(stamp(state, clocks, command)),
+        payload: EntryPayload::Command(clocks.stamp(state, command)),
     }
 }
 

@@ -20,7 +20,7 @@ use self::confirmation::Confirmations;
 use self::quarantine::{NOT_YET, Quarantine, RESTORING};
 pub(super) use self::quarantine::{record_quarantine, report_lifetime};
 use self::suspension::Suspension;
-use super::handshake::Sender;
+use super::sender::Sender;
 
 use super::consensus::{State, replication};
 use super::sleep::Wake;

@@ -8,8 +8,6 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::clocks::Clocks;
-use super::consensus::State;
 use crate::types::session_id::SessionId;
 use crate::types::state_machine::ledger::Stamp;
 use crate::types::state_machine::nanos;
@@ -149,12 +147,8 @@ pub(super) fn with_application_command(proposal: &Bytes, command: &[u8]) -> Byte
     }
 }
 
-/// On a leader: fills in the clocks of a stamped command.
-pub(super) fn stamp(state: &State, clocks: &Clocks, command: Bytes) -> Bytes {
-    if !is_stamped(&command) {
-        return command;
-    }
-    let Stamp { wall, monotonic } = clocks.read(state);
+/// Fills in the clocks of bytes for which [`is_stamped`] holds.
+pub(super) fn with_stamp(command: Bytes, Stamp { wall, monotonic }: Stamp) -> Bytes {
     let mut command = BytesMut::from(command);
     let mut fields = &mut command[MAGIC.len()..KIND_AT];
     fields.put_u64_le(wall);

@@ -20,12 +20,11 @@ use std::time::Duration;
 use quorate_core::{NodeId, Time};
 
 use self::survey::{Survey, Voter};
-use super::admin::answer;
-use super::consensus::State;
-use super::consensus::replication;
-use super::handshake::Sender;
+use super::Output;
+use super::consensus::{State, replication};
 use super::interface::CALLS_MAX;
-use super::member_list;
+use super::report::report;
+use super::sender::Sender;
 use super::status::Status;
 use super::versions::Versions;
 use crate::types::envelope::{Control, Obstacle, StopCheck};
@@ -109,7 +108,7 @@ impl StopChecks {
         is_removed: bool,
     ) {
         if self.checks.len() >= CALLS_MAX {
-            return answer(state, id, Err(AdminError::Overloaded));
+            return state.outbox.push(Output::AdminDone { id, result: Err(AdminError::Overloaded) });
         }
         let check = Check {
             id,
@@ -214,11 +213,11 @@ impl StopChecks {
         let result = match result {
             Ok(()) => {
                 self.reserved_until = self.reserved_until.max(state.now + check.reservation);
-                Ok(member_list::report(state, versions, self).members(state.leader()))
+                Ok(report(state, versions, self.is_reserved(state)).members(state.leader()))
             }
             Err(reason) => Err(AdminError::UnsafeToStop(reason)),
         };
-        answer(state, check.id, result);
+        state.outbox.push(Output::AdminDone { id: check.id, result });
     }
 
     /// Answers another node's check. A ready node answers only after a sync, which shows that its disk works.

@@ -16,8 +16,8 @@ use bytes::Bytes;
 use quorate_core::Schema;
 use quorate_core::schema::Dropped;
 
-use super::applier::caught;
 use super::consensus::State;
+use super::panics::caught;
 use super::stamped::{application_command, with_application_command};
 use super::vocabularies::mark_as_newer;
 use crate::types::entry::ENTRY_OVERHEAD_BYTES;

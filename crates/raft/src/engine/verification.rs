@@ -284,7 +284,7 @@ impl Verification {
     /// How long a round without a quorum waits for a slow digest that could give it one.
     fn time_to_decide(&self, state: &State, round: &Round, usual: Duration) -> Duration {
         let is_awaited = |(node, asked): (&NodeId, &Time)| {
-            !round.digests.contains_key(node) && state.now.since(*asked) < startup::patience(state)
+            !round.digests.contains_key(node) && state.now.since(*asked) < round::patience(state)
         };
         let time = match self.waiting.iter().any(is_awaited) {
             true => state.config.change_timeout,

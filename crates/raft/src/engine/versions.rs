@@ -5,7 +5,6 @@ mod trial;
 
 use quorate_core::{NodeId, Time};
 
-use self::trial::Trial;
 use super::consensus::State;
 use crate::types::entry::Index;
 use crate::types::envelope::Hello;
@@ -25,6 +24,18 @@ pub(super) struct Versions {
     tried_at: Time,
     /// The state's application version at the trial. That of a restored backup can be ahead of the cluster's.
     state_version: u32,
+}
+
+/// How far the [trial] of this program's migration has come.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Trial {
+    /// Also if none is needed.
+    #[default]
+    Passed,
+    /// It starts once this index is applied. There is none while the log catches up.
+    Due(Option<Index>),
+    Running,
+    Failed,
 }
 
 impl Versions {

@@ -8,7 +8,7 @@ use quorate_core::schema::Dropped;
 
 use super::error::ApplyError;
 use super::machine::{AnyMachine, TypedMachine, convert_responses};
-use super::poison::caught;
+use crate::engine::panics::caught;
 use crate::types::entry::Index;
 use crate::types::state_machine::interceptor::Interceptor;
 use crate::types::state_machine::ledger::Ledger;

@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 
 use super::AnyApplier;
 use super::machine::AnyMachine;
-use super::poison::caught;
 use super::{ApplyError, ApplyState};
+use crate::engine::panics::caught;
 use crate::types::entry::Index;
 
 impl ApplyState {

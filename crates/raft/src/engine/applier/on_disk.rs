@@ -7,7 +7,7 @@ use quorate_core::schema::Dropped;
 
 use super::error::ApplyError;
 use super::machine::{AnyMachine, TypedMachine, convert_responses};
-use super::poison::caught;
+use crate::engine::panics::caught;
 use crate::types::state_machine::hooks::Database;
 use crate::types::state_machine::ledger::Ledger;
 use crate::types::state_machine::{

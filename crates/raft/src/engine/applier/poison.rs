@@ -4,11 +4,11 @@
 //! commands that may be the cause. The next process applies those one at a time, and removes the record once
 //! it has passed them.
 
-use std::any::Any;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use super::error::ApplyError;
+use crate::engine::panics::caught;
 use crate::storage::streams::POISON_FILE;
 use crate::storage::{SnapshotFiles, StorageError};
 use crate::types::entry::Index;
@@ -80,18 +80,6 @@ pub(crate) fn recorded_poison(files: &dyn SnapshotFiles) -> Result<Option<(Index
 fn decode(bytes: &[u8]) -> Option<(Index, Index)> {
     let (first, last) = bytes.strip_prefix(&[VERSION])?.split_first_chunk()?;
     Some((Index::from_le_bytes(*first), Index::from_le_bytes(last.try_into().ok()?)))
-}
-
-/// Turns a panic into its text.
-#[inline]
-pub(crate) fn caught<R>(work: impl FnOnce() -> R) -> Result<R, String> {
-    catch_unwind(AssertUnwindSafe(work)).map_err(|payload| panic_text(&*payload))
-}
-
-pub(crate) fn panic_text(payload: &(dyn Any + Send)) -> String {
-    let text = payload.downcast_ref::<&str>().copied();
-    let text = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
-    text.map_or_else(|| "it panicked".to_owned(), |text| format!("it panicked: {text}"))
 }
 
 const VERSION: u8 = 1;

@@ -6,7 +6,7 @@ use quorate_core::{BootId, NodeId, Time};
 
 use super::quarantine::{Quarantine, report_lifetime};
 use crate::engine::consensus::State;
-use crate::engine::handshake::Sender;
+use crate::engine::sender::Sender;
 use crate::types::entry::{Index, Term};
 
 #[derive(Clone, Debug, Default)]

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
-use super::startup::patience;
 use crate::engine::consensus::State;
 use crate::types::entry::{Index, Term};
 
@@ -16,6 +15,11 @@ pub(crate) type Digest = (u32, u64);
 /// The application version or, for a serde state, 24 bits of a hash of its types and 8 bits of that version.
 pub(crate) fn digest_tag(version: u32, type_layout: Option<u64>) -> u32 {
     type_layout.map_or(version, |layout| (layout as u32) << 8 | version & 0xFF)
+}
+
+/// How long to wait for a node that may never answer. A call that is held meanwhile can still succeed.
+pub(super) fn patience(state: &State) -> Duration {
+    state.config.read_timeout.min(state.config.proposal_timeout) / 2
 }
 
 fn tag((tag, _): Digest) -> u32 {

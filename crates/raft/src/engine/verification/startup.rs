@@ -4,11 +4,9 @@
 //! leaves the requests unanswered, or if several rounds decide nothing. The heartbeats
 //! drive it, so it needs no timer.
 
-use std::time::Duration;
-
 use quorate_core::Time;
 
-use super::round::Digest;
+use super::round::{Digest, patience};
 use crate::engine::ReadLevel;
 use crate::engine::consensus::State;
 use crate::types::entry::Index;
@@ -92,11 +90,6 @@ impl Startup {
             requests.rounds = requests.rounds.saturating_add(1);
         }
     }
-}
-
-/// How long to wait for a node that may never answer. A call that is held meanwhile can still succeed.
-pub(super) fn patience(state: &State) -> Duration {
-    state.config.read_timeout.min(state.config.proposal_timeout) / 2
 }
 
 const REPORTS_MIN: u8 = 4;

@@ -1,23 +1,12 @@
 //! A node tries its migration before it declares a newer application version, because the commit cannot be
 //! undone.
 
-use super::Versions;
+use super::{Trial, Versions};
 use crate::engine::consensus::State;
 use crate::engine::repair::Repairs;
 use crate::engine::{Event, Output};
 use crate::types::entry::Index;
 use crate::types::membership::Configuration;
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Trial {
-    /// Also if none is needed.
-    #[default]
-    Passed,
-    /// It starts once this index is applied. There is none while the log catches up.
-    Due(Option<Index>),
-    Running,
-    Failed,
-}
 
 impl Versions {
     #[inline]
