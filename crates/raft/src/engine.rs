@@ -15,8 +15,6 @@ pub(crate) mod deferral;
 mod dispatch;
 #[cfg(feature = "driver")]
 mod driven;
-#[cfg(all(feature = "driver", feature = "typed"))]
-pub(crate) mod measures;
 mod member_list;
 mod panics;
 mod parts;
@@ -39,6 +37,8 @@ mod sender;
 mod setup;
 #[cfg(feature = "driver")]
 pub(crate) mod silence;
+#[cfg(all(feature = "driver", feature = "typed"))]
+pub(crate) mod sizes;
 mod sleep;
 
 mod stamped;

@@ -21,7 +21,7 @@ impl<S: StateMachine> Node<S> {
     /// For `quorate-operator` only. It sends no message, and waits for neither the disk nor the state machine.
     #[doc(hidden)]
     pub async fn measures(&self) -> Result<Measures, AdminError> {
-        let sizes = self.any.ask(Request::Measures).await?;
+        let sizes = self.any.ask(Request::Sizes).await?;
         let is_trying_migration = self.any.status().awaited == Some(Awaited::Trial);
         Ok(Measures { bytes: sizes.bytes, download: sizes.download, is_trying_migration })
     }

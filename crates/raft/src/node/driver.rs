@@ -137,7 +137,7 @@ impl Host for RaftHost {
                 drop(reply.send((cx.core().lineage(), cx.core().has_formed_cluster())))
             }
             #[cfg(feature = "typed")]
-            Request::Measures(reply) => drop(reply.send(cx.core().measures())),
+            Request::Sizes(reply) => drop(reply.send(cx.core().sizes())),
             #[cfg(feature = "typed")]
             Request::StampedTerm(reply) => self.queue_job(Job::StampedTerm(reply)),
             Request::Backup(usage, job) => self.queue_job(Job::Backup(cx.core().lineage(), usage, job)),
@@ -251,7 +251,7 @@ impl Host for RaftHost {
             Request::Admin(_, reply) => drop(reply.send(Err(AdminError::NotRunning))),
             Request::Seed(SeedRequest::Own(task, _)) => task.abort(),
             #[cfg(feature = "typed")]
-            Request::Lineage(_) | Request::Measures(_) | Request::StampedTerm(_) => {}
+            Request::Lineage(_) | Request::Sizes(_) | Request::StampedTerm(_) => {}
             Request::LocalMembers(_) | Request::Backup(..) | Request::Seed(_) => {}
         }
     }

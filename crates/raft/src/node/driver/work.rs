@@ -122,7 +122,7 @@ pub(crate) enum Request {
     #[cfg(feature = "typed")]
     Lineage(oneshot::Sender<(Vec<Instance>, bool)>),
     #[cfg(feature = "typed")]
-    Measures(oneshot::Sender<crate::engine::measures::Measures>),
+    Sizes(oneshot::Sender<crate::engine::sizes::Sizes>),
     /// The term of the last stamped entry that was applied.
     #[cfg(feature = "typed")]
     StampedTerm(oneshot::Sender<crate::types::entry::Term>),

@@ -2,7 +2,7 @@
 
 use super::Engine;
 
-pub(crate) struct Measures {
+pub(crate) struct Sizes {
     /// The size of the state machine's database, or else of its newest snapshot and the entries after that.
     pub(crate) bytes: Option<u64>,
     /// The bytes received of a leader's snapshot, and the total.
@@ -10,9 +10,9 @@ pub(crate) struct Measures {
 }
 
 impl Engine {
-    pub(crate) fn measures(&self) -> Measures {
+    pub(crate) fn sizes(&self) -> Sizes {
         let snapshots = &self.consensus.snapshots;
-        Measures {
+        Sizes {
             bytes: snapshots.compaction.state_bytes(&self.state),
             download: snapshots.download_progress(),
         }
