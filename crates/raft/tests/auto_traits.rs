@@ -34,3 +34,9 @@ where
     is_shareable(session.propose(Bytes::new()));
     is_shareable(session.retry(node));
 }
+
+/// An associated constant in the trait would break a wrapper around a boxed state machine.
+#[expect(dead_code, reason = "the compiler checks it")]
+fn state_machines_are_dyn_compatible(machine: &dyn StateMachine<Command = Bytes, Response = Bytes>) -> Bytes {
+    machine.snapshot()
+}

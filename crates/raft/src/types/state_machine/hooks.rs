@@ -1,6 +1,9 @@
 //! What this workspace's own state machines and commands tell a node, beyond the traits' documented methods.
 //!
 //! Each trait has one hidden item that gives its hooks. Any release may change them.
+//!
+//! That item is a constant in `Command`, and a function in `StateMachine`. A trait with an associated constant is
+//! not dyn compatible, and an application may wrap a `Box<dyn StateMachine>`.
 
 use std::io;
 
