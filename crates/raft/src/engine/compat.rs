@@ -5,8 +5,10 @@
 //! | a group in format 1 | [`format_1`], while the group is stopped |
 //! | serde values in bincode | [`bincode`], on each node after its start |
 //!
-//! A converted log keeps its old entries until a snapshot covers them. The applier replays each entry under
-//! the rules of the configuration before it, because replicas would otherwise diverge.
+//! A converted log keeps its old entries until a snapshot covers them. [`replay`] has the rules by which the
+//! applier reads those. [`owner`] infers the node of a storage that records none.
 
 pub(super) mod bincode;
 pub(crate) mod format_1;
+pub(crate) mod owner;
+pub(super) mod replay;

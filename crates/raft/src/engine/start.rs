@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::compat::format_1;
+use super::compat::owner::check_owner;
 use super::consensus::{Consensus, State};
 use super::parts::Parts;
 use super::repair::record_quarantine;
@@ -63,7 +64,7 @@ impl Engine {
 
     /// Refuses a storage that this node must not touch.
     pub(crate) fn check_storage(config: &Config, recovered: &Recovered) -> Result<(), Misconfiguration> {
-        Identity::check_owner(recovered, config.node)?;
+        check_owner(recovered, config.node)?;
         if format_1::is_format_1(recovered) { Err(Misconfiguration::Format1) } else { Ok(()) }
     }
 

@@ -27,6 +27,7 @@ pub(crate) use self::spool::spool;
 pub use self::stream::BackupError;
 pub(crate) use self::stream::{write_backup, write_file, write_named_file};
 pub use crate::engine::compat::format_1::{Conversion, ConvertError, convert_format_1};
+use crate::engine::compat::owner::check_owner;
 use crate::storage::{HardState, Recovered, Storage, StorageError, Write};
 use crate::types::entry::{Entry, EntryId, EntryPayload, Index, Membership};
 use crate::types::error::Misconfiguration;
@@ -80,7 +81,7 @@ fn recover(
 ) -> Result<EntryId, RecoveryError> {
     let _claim = storage.claim()?;
     let recovered = storage.recover()?;
-    Identity::check_owner(&recovered, node)?;
+    check_owner(&recovered, node)?;
     restart_alone(&mut storage, recovered, node, new_name, Vec::new())
 }
 

@@ -4,8 +4,7 @@ use std::num::NonZeroU64;
 
 use quorate_core::{ClusterId, NodeId, StoreId};
 
-use crate::types::error::Misconfiguration;
-use crate::types::stored::{HardState, Recovered, Standing};
+use crate::types::stored::HardState;
 
 /// Identifies one bootstrap of a cluster. Logs of different instances never mix.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -106,25 +105,6 @@ impl Identity {
     /// The store ID that peers see.
     pub(crate) fn store(self, disk: StoreId) -> StoreId {
         StoreId::new(disk.get() ^ u128::from(self.salt))
-    }
-
-    /// Refuses state that another node wrote. Format 1 may leave several possible owners.
-    pub(crate) fn check_owner(recovered: &Recovered, node: NodeId) -> Result<(), Misconfiguration> {
-        let hard = &recovered.hard_state;
-        let owners: Vec<NodeId> = match (Self::read(hard), recovered.latest_membership()) {
-            (Some(identity), _) => vec![identity.node],
-            // Format 1 names no owner, but a node never records its own store among those of its peers.
-            (None, Some(membership))
-                if hard.standing == Standing::Voter || hard.stores.contains_key(&node) =>
-            {
-                membership.voters.keys().copied().filter(|id| !hard.stores.contains_key(id)).collect()
-            }
-            _ => Vec::new(),
-        };
-        if owners.is_empty() || owners.contains(&node) {
-            return Ok(());
-        }
-        Err(Misconfiguration::WrongNode { node, owners })
     }
 }
 

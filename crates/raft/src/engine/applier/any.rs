@@ -14,6 +14,7 @@ use super::replicated::{ApplyState, configuration};
 #[cfg(feature = "driver")]
 use super::{Answers, Committed, Slot};
 use super::{ApplyError, SnapshotView, framing};
+use crate::engine::compat::{format_1, replay};
 use crate::engine::tasks::{Completion, SnapshotDone};
 use crate::engine::verification::digest_tag;
 use crate::engine::{Input, SnapshotReader};
@@ -68,7 +69,7 @@ impl AnyApplier {
 
     /// Binds a database that has no instance yet to a log's storage. Returns false if it belongs to another.
     pub(crate) fn bind(&mut self, store: StoreId) -> bool {
-        self.state.checkpoint.bind(store)
+        format_1::bind(&mut self.state.checkpoint, store)
     }
 
     pub(crate) fn size_bytes(&mut self) -> Option<u64> {
@@ -97,8 +98,7 @@ impl AnyApplier {
     }
 
     pub(crate) fn view_with(&mut self, history: History) -> Result<SnapshotView, ApplyError> {
-        // Entries of format 1 leave nothing in the ledger, and their snapshot is read without a header.
-        let is_framed = self.state.instance().is_some();
+        let is_framed = replay::is_framed(&self.state.checkpoint);
         let ledger = &mut self.state.checkpoint.ledger;
         self.state.session_file.load(ledger)?;
         let smaller = match history {
@@ -118,7 +118,8 @@ impl AnyApplier {
         checkpoint.applied = snapshot.meta.last;
         checkpoint.instance = configuration.instance;
         let version = configuration.revision.map(|revision| revision.application);
-        let restored = self.read(&mut snapshot, configuration.instance.is_some(), version);
+        let is_framed = replay::is_framed(checkpoint);
+        let restored = self.read(&mut snapshot, is_framed, version);
         // A storage failure is the cause of the state machine's error, and must not pass if that ignored it.
         snapshot.finish()?;
         restored?;

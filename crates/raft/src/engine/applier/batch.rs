@@ -7,6 +7,7 @@ use quorate_core::schema::Dropped;
 use super::machine::TypedMachine;
 use super::replicated::{ApplyState, RequestId, Step};
 use super::{Answer, ApplyError};
+use crate::engine::compat::bincode;
 use crate::engine::interface::Committed;
 use crate::types::entry::{EntryId, EntryPayload};
 use crate::types::error::ProposeError;
@@ -170,7 +171,7 @@ impl<S: StateMachine> Pending<S> {
             state.drops.admit_command(dropped).map_err(|error| ApplyError::at(id, error))?;
         }
         if S::required_version(&command) > context.application_version {
-            state.check_too_new(id, bytes)?;
+            bincode::check_too_new(state.facts.is_bincode, bytes).map_err(|text| ApplyError::at(id, text))?;
         }
         self.commands.push(command);
         self.contexts.push(context);

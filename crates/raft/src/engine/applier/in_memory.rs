@@ -7,7 +7,8 @@ use std::panic::AssertUnwindSafe;
 use quorate_core::schema::Dropped;
 
 use super::error::ApplyError;
-use super::machine::{AnyMachine, TypedMachine, convert_responses};
+use super::machine::{AnyMachine, TypedMachine};
+use crate::engine::compat::bincode::convert_responses;
 use crate::engine::panics::caught;
 use crate::types::entry::Index;
 use crate::types::state_machine::interceptor::Interceptor;

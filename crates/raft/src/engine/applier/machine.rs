@@ -112,10 +112,3 @@ pub(super) trait TypedMachine<S: StateMachine> {
         contexts: &[ApplyContext],
     ) -> Result<Vec<S::Response>, ApplyError>;
 }
-
-/// [`AnyMachine::convert_responses`] for a state machine with this codec.
-pub(super) fn convert_responses<R>(codec: Option<&ResponseCodec<R>>, ledger: &mut Ledger) {
-    if let Some(ResponseCodec { encode, decode, reads_bincode: true }) = codec {
-        ledger.convert_responses(&|bytes| encode(&decode(bytes).ok()?).ok());
-    }
-}

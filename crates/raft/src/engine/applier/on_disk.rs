@@ -6,7 +6,8 @@ use std::ops::RangeInclusive;
 use quorate_core::schema::Dropped;
 
 use super::error::ApplyError;
-use super::machine::{AnyMachine, TypedMachine, convert_responses};
+use super::machine::{AnyMachine, TypedMachine};
+use crate::engine::compat::bincode::convert_responses;
 use crate::engine::panics::caught;
 use crate::types::state_machine::hooks::Database;
 use crate::types::state_machine::ledger::Ledger;

@@ -8,7 +8,8 @@ use super::facts::Facts;
 use super::machine::AnyMachine;
 use super::poison::Poison;
 use super::session_file::SessionFile;
-use crate::engine::stamped::{Proposal, is_stamped, split_stamped};
+use crate::engine::compat::replay;
+use crate::engine::stamped::{Proposal, split_stamped};
 use crate::storage::StorageError;
 use crate::types::entry::{EntryId, Membership};
 use crate::types::error::{Misconfiguration, ProposeError};
@@ -86,17 +87,18 @@ impl ApplyState {
 
     /// Advances the clocks and the sessions by one entry with a command payload.
     pub(super) fn step(&mut self, id: EntryId, payload: Bytes) -> Result<Step, ApplyError> {
-        if !is_stamped(&payload) || self.instance().is_none() {
+        if !replay::is_stamped(&self.checkpoint, &payload) {
             return Ok(Step::Apply { payload, start: 0, request: None });
         }
+        let rules = replay::ledger_rules(&self.checkpoint);
         let ledger = &mut self.checkpoint.ledger;
         if let Some((stamp, command)) = split_stamped(&payload) {
-            ledger.advance(id.term, stamp);
+            ledger.advance(id.term, stamp, rules);
             let start = payload.len() - command.len();
             return Ok(Step::Apply { payload, start, request: None });
         }
         let (stamp, proposal) = Proposal::decode(payload).map_err(|error| ApplyError::at(id, error))?;
-        ledger.advance(id.term, stamp);
+        ledger.advance(id.term, stamp, rules);
         self.session_file.requests += 1;
         Ok(match proposal {
             Proposal::Command(payload) | Proposal::Stamped(payload) => {
@@ -110,7 +112,7 @@ impl ApplyState {
                 Err(error) => Step::Answer(Err(error)),
             },
             Proposal::OpenSession { session, timeout, sessions_max } => {
-                Step::Answer(ledger.open(session, nanos(timeout), sessions_max))
+                Step::Answer(ledger.open(session, nanos(timeout), sessions_max, rules))
             }
             Proposal::CloseSession(session) => {
                 ledger.close(session);
@@ -118,17 +120,6 @@ impl ApplyState {
             }
             Proposal::ResetTime => Step::Answer(ledger.reset_time(stamp)),
         })
-    }
-
-    /// Checks a command that needs a newer version than the cluster has. Bincode has no names, so such a
-    /// command is an older one that was misread.
-    pub(super) fn check_too_new(&self, id: EntryId, command: &[u8]) -> Result<(), ApplyError> {
-        if self.facts.is_bincode.is_some_and(|is_bincode| is_bincode(command)) {
-            let text = "it is bincode and decodes as a command that did not exist yet; run the older types until \
-                        `Status::has_bincode_data` is false";
-            return Err(ApplyError::at(id, text));
-        }
-        Ok(())
     }
 
     /// Adopts a configuration's format and application version, and converts the state to them.

@@ -8,6 +8,8 @@ use crate::engine::consensus::applying::Applying;
 use crate::engine::consensus::snapshots::compaction::Compaction;
 use crate::engine::{Committed, stamped};
 use crate::types::entry::{EntryPayload, Index};
+use crate::types::state_machine::ResponseCodec;
+use crate::types::state_machine::ledger::Ledger;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Conversion {
@@ -74,5 +76,27 @@ impl Conversion {
     /// Whether the node should stay awake to finish. It gives that up once the backoff is long.
     pub(crate) fn is_in_progress(&self, state: &State) -> bool {
         self.has_bincode_data(state) && state.configuration().revision.is_some() && self.snapshots < 4
+    }
+}
+
+/// Checks a command that needs a newer version than the cluster has. Bincode has no names, so such a command is
+/// an older one that was misread.
+pub(crate) fn check_too_new(
+    is_bincode: Option<fn(&[u8]) -> bool>,
+    command: &[u8],
+) -> Result<(), &'static str> {
+    if is_bincode.is_some_and(|is_bincode| is_bincode(command)) {
+        return Err(
+            "it is bincode and decodes as a command that did not exist yet; run the older types until \
+                    `Status::has_bincode_data` is false",
+        );
+    }
+    Ok(())
+}
+
+/// Converts the sessions' stored responses, at the entry that moves the cluster to format 2.1.
+pub(crate) fn convert_responses<R>(codec: Option<&ResponseCodec<R>>, ledger: &mut Ledger) {
+    if let Some(ResponseCodec { encode, decode, reads_bincode: true }) = codec {
+        ledger.convert_responses(&|bytes| encode(&decode(bytes).ok()?).ok());
     }
 }

@@ -7,11 +7,16 @@
 #[cfg(feature = "driver")]
 mod conversion;
 
+use std::hash::Hasher;
+
+use quorate_core::{Fingerprint, StoreId};
+
 #[cfg(feature = "driver")]
 pub use self::conversion::{Conversion, ConvertError, convert_format_1};
 use crate::storage::{Recovered, Standing};
 use crate::types::identity::Identity;
 use crate::types::membership::Configuration;
+use crate::types::state_machine::Checkpoint;
 
 /// Whether the storage needs a conversion before a node can run on it.
 ///
@@ -23,4 +28,22 @@ pub(crate) fn is_format_1(recovered: &Recovered) -> bool {
     let has_joined = Identity::read(hard).is_some_and(|identity| identity.instance.is_some());
     let is_old = Configuration::from_membership(membership).is_ok_and(|latest| !latest.has_instance());
     is_old && (!has_joined || hard.standing == Standing::Voter)
+}
+
+/// Whether a storage whose configuration is in format 1 has a vote.
+#[cfg(feature = "driver")]
+pub(crate) fn is_voter(recovered: &Recovered) -> bool {
+    recovered.last > 0 && recovered.hard_state.standing == Standing::Voter
+}
+
+/// Binds a database's checkpoint to a log's storage, which stands in for the instance that format 1 lacks.
+/// Returns false if the checkpoint belongs to another storage.
+pub(crate) fn bind(checkpoint: &mut Checkpoint, store: StoreId) -> bool {
+    let mut hash = Fingerprint::default();
+    hash.write(&store.get().to_le_bytes());
+    let log = hash.finish() << 1;
+    if checkpoint.log == 0 {
+        checkpoint.log = log;
+    }
+    checkpoint.log == log
 }

@@ -10,6 +10,7 @@ use quorate_core::NodeId;
 use super::NewFile;
 use super::{RecoveryError, new_cluster};
 use crate::engine::Applier;
+use crate::engine::compat::owner::check_owner;
 use crate::node::stop::{StopReason, guarded};
 use crate::storage::{Snapshot, SnapshotFiles, SnapshotMeta, Storage, Write, import};
 use crate::types::entry::EntryId;
@@ -191,7 +192,7 @@ pub(super) fn fill(
     if recovered.latest_membership().is_some() {
         return Err(RecoveryError::NotEmpty);
     }
-    Identity::check_owner(&recovered, node)?;
+    check_owner(&recovered, node)?;
     let owner = Identity { node, restored: true, ..Identity::default() };
     let files = storage.snapshot_files();
     let mut record = |state| {

@@ -12,11 +12,12 @@ pub use super::skip::skip;
 use super::stream::Chunks;
 pub use super::stream::restore_file;
 use super::{Backup, RecoveryError, configuration};
-use crate::engine::compat::format_1::is_format_1;
+use crate::engine::compat::format_1::{self, is_format_1};
+use crate::engine::compat::owner::{check_owner, sole_owner};
 use crate::engine::streams::Snapshots;
 use crate::engine::{ApplyError, application_version_of, recorded_poison};
 use crate::storage::streams::SESSIONS_PREFIX;
-use crate::storage::{Recovered, Standing, Storage, StorageError};
+use crate::storage::{Recovered, Storage, StorageError};
 use crate::types::entry::{EntryId, Index, Term};
 use crate::types::error::Misconfiguration;
 use crate::types::identity::{Identity, Instance};
@@ -70,7 +71,7 @@ impl Replica {
         let poison = files.as_deref().and_then(|files| recorded_poison(files).ok()?);
         let files = files.map(|files| files.list()).transpose()?.unwrap_or_default();
 
-        let node = owner(&recovered);
+        let node = sole_owner(&recovered);
         let identity = Identity::read(&recovered.hard_state).unwrap_or_default();
         let sets = [&configuration.voters, &configuration.outgoing];
         // This node votes if a voter set binds it to this store. A wrapper may have changed the ID's upper
@@ -80,7 +81,7 @@ impl Replica {
         let tag = differences.find(|bits| *bits as u64 == 0).map(|bits| (bits >> 64) as u64);
         let is_voter = match configuration.has_instance() {
             true => tag.is_some(),
-            false => recovered.last > 0 && recovered.hard_state.standing == Standing::Voter,
+            false => format_1::is_voter(&recovered),
         };
         let record = node.and_then(|node| configuration.members.get(node));
         let members = configuration
@@ -128,7 +129,7 @@ impl Replica {
 
     /// Refuses a node that cannot have written this state.
     pub fn check_owner(&self, node: NodeId) -> Result<(), Misconfiguration> {
-        Identity::check_owner(&self.recovered, node)
+        check_owner(&self.recovered, node)
     }
 
     /// Checks that a database with this checkpoint and the log together hold the whole state, as a start
@@ -187,14 +188,6 @@ fn read_snapshot(
         }
         _ => Err(error),
     }
-}
-
-fn owner(recovered: &Recovered) -> Option<NodeId> {
-    // `check_owner` names the owner only when it refuses a node. It refuses at least one of any two IDs.
-    [0, 1].into_iter().find_map(|node| match Identity::check_owner(recovered, NodeId::new(node)) {
-        Err(Misconfiguration::WrongNode { owners, .. }) if owners.len() == 1 => Some(owners[0]),
-        _ => None,
-    })
 }
 
 fn entry_at(recovered: &Recovered, index: Index) -> EntryId {

@@ -3,6 +3,7 @@
 use quorate_core::NodeId;
 
 use super::{RecoveryError, configuration, restart_alone};
+use crate::engine::compat::owner::check_owner;
 use crate::engine::{recorded_poison, without_command};
 use crate::storage::{Storage, Write};
 use crate::types::entry::{EntryId, Index};
@@ -42,7 +43,7 @@ pub fn skip(
     let refused = |reason| RecoveryError::NotSkipped { index, reason };
     let _claim = storage.claim()?;
     let recovered = storage.recover()?;
-    Identity::check_owner(&recovered, node)?;
+    check_owner(&recovered, node)?;
     let current = configuration(recovered.latest_membership().ok_or(RecoveryError::Empty)?)?;
     if let Some(files) = storage.snapshot_files() {
         if !is_forced && recorded_poison(&*files)? != Some((index, index)) {

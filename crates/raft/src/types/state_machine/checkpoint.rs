@@ -1,10 +1,8 @@
 //! What an on-disk state machine stores with its data, so that a restart replays only the later entries.
 
-use std::hash::Hasher;
 use std::{fmt, io};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use quorate_core::{Fingerprint, StoreId};
 
 use super::ledger::Ledger;
 use crate::types::entry::{EntryId, Index};
@@ -69,17 +67,6 @@ impl Checkpoint {
         let origin = reader.u64()?;
         let (instance, log) = if origin % 2 == 1 { (Instance::decode(origin), 0) } else { (None, origin) };
         Ok(Self { applied, instance, log, ledger: Ledger::decode(&mut reader)? })
-    }
-
-    /// Binds the checkpoint to a log's storage. Returns false if it belongs to another.
-    pub(crate) fn bind(&mut self, store: StoreId) -> bool {
-        let mut hash = Fingerprint::default();
-        hash.write(&store.get().to_le_bytes());
-        let log = hash.finish() << 1;
-        if self.log == 0 {
-            self.log = log;
-        }
-        self.log == log
     }
 }
 

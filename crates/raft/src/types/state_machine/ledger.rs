@@ -3,9 +3,6 @@
 //! A session keeps the number and the response of its latest command, so a retry gets that response and is
 //! not applied again (Ongaro's thesis, section 6.3). Sessions expire by the leader's stamps in the log, so
 //! all replicas expire one at the same entry.
-//!
-//! Format 2.1 added the application version, so `application.is_some()` is the test for whether the cluster
-//! has committed that format. Rules that older members lack wait for it, or the replicas would diverge.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -101,6 +98,15 @@ pub(crate) struct Stamp {
     pub(crate) monotonic: u64,
 }
 
+/// The rules that depend on an entry's format. `engine::compat::replay` chooses them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rules {
+    /// Whether a term's first stamp advances the lease clock.
+    pub(crate) counts_time_between_terms: bool,
+    /// Whether a full table makes room for a new session.
+    pub(crate) evicts_sessions: bool,
+}
+
 impl Ledger {
     pub(crate) fn is_empty(&self) -> bool {
         self.stamp_term == 0 && self.application.unwrap_or(0) == 0 && self.sessions.is_empty()
@@ -116,10 +122,10 @@ impl Ledger {
     }
 
     /// Advances the clocks and expires sessions. Monotonic stamps of different terms cannot be compared.
-    pub(crate) fn advance(&mut self, term: Term, stamp: Stamp) {
+    pub(crate) fn advance(&mut self, term: Term, stamp: Stamp, rules: Rules) {
         if self.stamp_term == term {
             self.elapsed = self.elapsed.saturating_add(stamp.monotonic.saturating_sub(self.stamp_monotonic));
-        } else if self.application.is_some() {
+        } else if rules.counts_time_between_terms {
             self.between_terms = self.between_terms.saturating_add(stamp.monotonic);
         }
         self.stamp_term = term;
@@ -155,10 +161,11 @@ impl Ledger {
         id: SessionId,
         timeout: u64,
         sessions_max: u64,
+        rules: Rules,
     ) -> Result<(), ProposeError> {
         if self.sessions.len() as u64 >= sessions_max {
-            let evicted = self.evictable().ok_or(ProposeError::Overloaded("sessions_max"))?;
-            self.close(evicted);
+            let evicted = if rules.evicts_sessions { self.evictable() } else { None };
+            self.close(evicted.ok_or(ProposeError::Overloaded("sessions_max"))?);
         }
         let deadline = self.elapsed.saturating_add(timeout);
         self.insert(id, Session { timeout, deadline, sequence: None, response: None });
@@ -166,10 +173,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// The evictable session that expires first, if it is idle. Members without format 2.1 would not evict
-    /// it.
+    /// The evictable session that expires first, if it is idle.
     fn evictable(&mut self) -> Option<SessionId> {
-        self.application?; // Before format 2.1, nothing is evicted.
         let deadline =
             |id: SessionId| if id.is_evictable() { Some(self.sessions.get(&id)?.deadline) } else { None };
         let (deadline, id) = self.deadlines.first(deadline)?;

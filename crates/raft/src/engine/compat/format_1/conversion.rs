@@ -18,6 +18,7 @@ use std::hash::{Hash, Hasher};
 use quorate_core::{Fingerprint, NodeId, Outcome, StoreId};
 
 use super::is_format_1;
+use crate::engine::compat::owner::check_owner;
 use crate::storage::{HardState, Recovered, Standing, Storage, StorageError, Write};
 use crate::types::entry::{Entry, EntryId, EntryPayload};
 use crate::types::error::Misconfiguration;
@@ -167,7 +168,7 @@ impl Replica {
     /// `None` if the storage is empty.
     fn read(node: NodeId, mut storage: Box<dyn Storage>) -> Result<Option<Self>, ConvertError> {
         let recovered = storage.recover()?;
-        Identity::check_owner(&recovered, node)?;
+        check_owner(&recovered, node)?;
         let Some(membership) = recovered.latest_membership() else { return Ok(None) };
         let configuration = Configuration::from_membership(membership)
             .map_err(|error| StorageError::Damaged(format!("the cluster configuration: {error}")))?;
