@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{NodeId, Outcome};
+use quorate_core::{NodeId, Outcome, StoreId};
 use quorate_raft::error::{Misconfiguration, StartError};
 use quorate_raft::recovery::{Conversion, ConvertError, convert_format_1};
 use quorate_raft::session::ReadToken;
@@ -270,6 +270,45 @@ fn the_followers_of_two_groups_make_no_majority() {
     }
     let result = convert_format_1([(2, open(&group.disks[&2])), (3, open(&other.disks[&3]))]);
     assert!(matches!(result, Err(ConvertError::Mismatch { .. })), "{result:?}");
+}
+
+/// The disk of a follower among five voters, which has heard only `leader` and is in the term of its last command.
+fn follower_of_five(id: u64, leader: u64, commands: &[(u64, &'static str)]) -> (u64, SimulatedDisk) {
+    let mut entries = format_1_entries(commands.iter().map(|(term, text)| (*term, command(*text))).collect());
+    entries[0].payload = EntryPayload::Membership((1..=5_u64).collect());
+    let term = commands.last().map_or(0, |(term, _)| *term);
+    let stores = [(NodeId::new(leader), StoreId::new(leader.into()))].into();
+    let hard_state = Some(HardState { term, vote: None, standing: Standing::Voter, stores });
+    let disk = SimulatedDisk::new(id);
+    write(&disk, Write { hard_state, entries, ..Write::default() });
+    (id, disk)
+}
+
+/// Converts two followers of node 1 in term 1, with node 4 as a follower of node 5.
+fn convert_three_of_five(commands_of_4: &[(u64, &'static str)]) -> Result<Conversion, ConvertError> {
+    let disks = [
+        follower_of_five(2, 1, &[(1, "a")]),
+        follower_of_five(3, 1, &[(1, "a")]),
+        follower_of_five(4, 5, commands_of_4),
+    ];
+    convert_format_1(disks.iter().map(|(id, disk)| (*id, open(disk))))
+}
+
+#[test]
+fn followers_of_two_leaders_in_one_term_are_from_different_groups() {
+    let error = convert_three_of_five(&[(1, "a")]).unwrap_err();
+    assert!(error.to_string().contains("is not from the same group"), "{error}");
+}
+
+#[test]
+fn followers_with_different_commands_in_one_entry_are_from_different_groups() {
+    let error = convert_three_of_five(&[(1, "other"), (2, "b")]).unwrap_err();
+    assert!(error.to_string().contains("is not from the same group"), "{error}");
+}
+
+#[test]
+fn followers_of_successive_leaders_are_converted() {
+    assert_eq!(convert_three_of_five(&[(1, "a"), (2, "b")]).unwrap().converted.len(), 3);
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,7 +12,7 @@
 //! So the node with the latest log wins the first election, and replicates its log as usual. A storage takes
 //! only one instance, so at most one conversion of a group can reach a majority.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 
 use quorate_core::{Fingerprint, NodeId, Outcome, StoreId};
@@ -32,6 +32,9 @@ use crate::types::membership::Configuration;
 /// member that is left out must start again on an empty storage, and then gets its vote back. The group keeps
 /// its members, each acknowledged command, its read tokens and the databases of its state machines. Nothing is
 /// deleted.
+///
+/// Format 1 records no cluster identity. The call refuses storages whose stores, leaders or commands contradict
+/// each other, but with five or more voters those of two groups may not. Check that all are from one group.
 ///
 /// The call blocks. If it is interrupted, repeat it with the same storages. On a converted group it changes
 /// nothing.
@@ -144,6 +147,7 @@ fn convert(members: Vec<(NodeId, Box<dyn Storage>)>) -> Result<Conversion, Conve
         }
         None => {
             check_same_group(&replicas)?;
+            check_same_commands(&mut replicas)?;
             let latest = choose_latest(&replicas)?;
             let term = replicas.iter().map(|replica| replica.recovered.hard_state.term).max().unwrap_or(0);
             let id = EntryId::new(term + 1, replicas[latest].last().index + 1);
@@ -201,6 +205,30 @@ impl Replica {
         self.recovered.hard_state.standing == Standing::Voter
     }
 
+    /// Whether its log ends in its current term. It has then led that term, or has heard from the leader and
+    /// recorded the leader's store.
+    fn knows_leader(&self) -> bool {
+        let term = self.recovered.hard_state.term;
+        self.has_vote() && term > 0 && self.last().term == term
+    }
+
+    fn is_or_has_heard(&self, node: NodeId) -> bool {
+        self.node() == node || self.recovered.hard_state.stores.contains_key(&node)
+    }
+
+    /// Whether the two must have had different leaders in one term, which one group cannot have.
+    fn had_other_leader(&self, peer: &Self) -> bool {
+        let is_common = |node: &NodeId| self.is_or_has_heard(*node) && peer.is_or_has_heard(*node);
+        let is_same_term = self.knows_leader() && peer.knows_leader() && self.last().term == peer.last().term;
+        is_same_term && !self.configuration.voters.keys().any(is_common)
+    }
+
+    fn other_group(&self, peer: NodeId) -> ConvertError {
+        self.mismatch(format!(
+            "is not from the same group as that of node {peer}; check the IDs, or leave the wrong one out"
+        ))
+    }
+
     fn mismatch(&self, reason: impl Into<String>) -> ConvertError {
         ConvertError::Mismatch { node: self.node(), reason: reason.into() }
     }
@@ -243,7 +271,8 @@ fn check_distinct(replicas: &[Replica]) -> Result<(), ConvertError> {
     Ok(())
 }
 
-/// Format 1 has no cluster identity, so the storages must agree on the voters and on their stores.
+/// Format 1 has no cluster identity, so the storages must agree on the voters, their stores and each term's
+/// leader.
 fn check_same_group(replicas: &[Replica]) -> Result<(), ConvertError> {
     for replica in replicas {
         if !is_format_1(&replica.recovered) {
@@ -260,11 +289,33 @@ fn check_same_group(replicas: &[Replica]) -> Result<(), ConvertError> {
             let stores = |it: &Replica, node: &NodeId| it.recovered.hard_state.stores.get(node).copied();
             let differs = |node| stores(replica, node).zip(stores(peer, node)).is_some_and(|(a, b)| a != b);
             let knows_others = replica.configuration.voters.keys().any(differs);
-            if is_unknown || knows_others || peer.configuration.voters != replica.configuration.voters {
-                return Err(replica.mismatch(format!(
-                    "is not from the same group as that of node {}; check the IDs, or leave the wrong one out",
-                    peer.node()
-                )));
+            let has_other_voters = peer.configuration.voters != replica.configuration.voters;
+            if is_unknown || knows_others || has_other_voters || replica.had_other_leader(peer) {
+                return Err(replica.other_group(peer.node()));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Within one group, an index and a term identify a command (Raft, section 5.3). Other entries are not compared,
+/// because each node writes its own first entry, and an operator can have replaced a command by a blank one.
+fn check_same_commands(replicas: &mut [Replica]) -> Result<(), ConvertError> {
+    let mut checksums = BTreeMap::new();
+    for replica in replicas {
+        let mut next = replica.recovered.before_first.index + 1;
+        let end = replica.recovered.last + 1;
+        while next < end {
+            let entries = replica.storage.entries(next, end, READ_BYTES)?;
+            let Some(last) = entries.last() else { break };
+            next = last.id.index + 1;
+            for Entry { id, payload } in entries {
+                let EntryPayload::Command(command) = payload else { continue };
+                let checksum = crc32c::crc32c(&command);
+                let (peer, expected) = *checksums.entry(id).or_insert((replica.node(), checksum));
+                if checksum != expected {
+                    return Err(replica.other_group(peer));
+                }
             }
         }
     }
@@ -332,3 +383,5 @@ fn first_configuration(replicas: &[Replica], latest: usize, id: EntryId) -> Conf
     first.instance = Some(Instance::upgraded(hash.finish()));
     first
 }
+
+const READ_BYTES: usize = 1 << 20;
