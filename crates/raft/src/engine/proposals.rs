@@ -5,7 +5,14 @@
 //! will be.
 //!
 //! Under load, a proposal is first held until the [`window`] has room. An urgent proposal is never held.
+//!
+//! This file moves each proposal through the stages. [`forwards`] and [`appended`] keep those that have left the
+//! queue. On a leader, [`receiver`] appends the proposals of other nodes.
 
+mod appended;
+mod call;
+mod forwards;
+mod receiver;
 mod transcoding;
 mod window;
 
@@ -13,19 +20,24 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_core::{BootId, NodeId, Time};
+use quorate_core::{NodeId, Time};
 
-use self::transcoding::{Requests, Stage};
+use self::appended::Appended;
+use self::call::{Call, Stage, Waiting};
+use self::forwards::Forwards;
+pub(super) use self::receiver::Forward;
+use self::receiver::{Receiver, command_entry};
+use self::transcoding::Requests;
 use self::window::Window;
 use super::clocks::Clocks;
 use super::command::{EncodedCommand, Priority};
 use super::consensus::applying::Applying;
-use super::consensus::replication::{self, Replication};
+use super::consensus::replication::Replication;
 use super::consensus::{Consensus, State};
 use super::transcoder::Transcoder;
 use super::vocabularies::{Author, Oldest, Vocabularies, mark_as_newer};
 use super::{Committed, Output, ProposalId};
-use crate::types::entry::{ENTRY_OVERHEAD_BYTES, Entry, EntryId, EntryPayload, Index, Term};
+use crate::types::entry::{ENTRY_OVERHEAD_BYTES, Index};
 use crate::types::envelope::{Control, Envelope, Program, Transcoded, Transcoding, Unfit};
 use crate::types::error::ProposeError;
 use crate::types::message::Payload;
@@ -46,12 +58,10 @@ pub(super) struct Proposals {
     undecided: BTreeMap<ProposalId, u32>,
     /// Has older members transcode the waiting proposals.
     requests: Requests,
-    /// Sent to the leader, by sequence number. Their indexes are not known yet.
-    forwarded: BTreeMap<u64, Forwarded>,
-    /// In the log, sorted by index and term.
-    appended: VecDeque<((Index, Term), Call)>,
-    /// The term of the last entry that was handed to the state machine.
-    resolved_term: Term,
+    /// Sent to the leader. Their indexes are not known yet.
+    forwarded: Forwards,
+    /// In the log.
+    appended: Appended,
     waiting_bytes: usize,
     /// The number of proposals in all stages.
     count: usize,
@@ -59,8 +69,6 @@ pub(super) struct Proposals {
     proposed: u64,
     /// On a leader: the number of the latest proposal that has come before a leadership transfer.
     accepted: u64,
-    /// The number of the latest forward.
-    sequence: u64,
 
     next_timeout_check: Option<Time>,
     /// Nothing is forwarded before this time, or before the next term.
@@ -71,26 +79,8 @@ pub(super) struct Proposals {
     succeeded: Time,
     /// Whether one has timed out while none succeeded.
     has_timed_out: bool,
-    /// On a leader: the newest forward from each process.
-    received: BTreeMap<(NodeId, BootId), u64>,
-}
-
-/// A proposal whose caller waits.
-#[derive(Clone, Copy, Debug)]
-struct Call {
-    id: ProposalId,
-    /// Its place among this node's proposals, which it keeps if it must wait again.
-    number: u64,
-    deadline: Time,
-    priority: Priority,
-    /// Its share of the window. This and `number` are zero while it is held.
-    cost: usize,
-}
-
-impl Call {
-    fn has_waited(&self, state: &State, time: Duration) -> bool {
-        self.deadline + time <= state.now + state.config.proposal_timeout
-    }
+    /// On a leader: takes the forwards of other nodes.
+    receiver: Receiver,
 }
 
 #[derive(Clone, Debug)]
@@ -98,31 +88,6 @@ struct Held {
     call: Call,
     command: Bytes,
     required_version: u32,
-}
-
-#[derive(Clone, Debug)]
-struct Waiting {
-    call: Call,
-    command: Bytes,
-    stage: Stage,
-}
-
-#[derive(Clone, Debug)]
-struct Forwarded {
-    bytes: usize,
-    term: Term,
-    /// In the order of the commands; `None` where one has timed out meanwhile.
-    calls: Vec<Option<Call>>,
-}
-
-/// The commands that another node's process has forwarded to this leader.
-pub(super) struct Forward {
-    pub(super) from: NodeId,
-    pub(super) boot: BootId,
-    pub(super) sequence: u64,
-    /// The older program that has encoded the commands, if the sender has not.
-    pub(super) transcoder: Option<Program>,
-    pub(super) commands: Vec<Bytes>,
 }
 
 impl Proposals {
@@ -136,7 +101,7 @@ impl Proposals {
 
     /// Whether the leader has left a forward unanswered for an election timeout.
     pub(super) fn awaits_leader(&self, state: &State) -> bool {
-        self.oldest_forwarded().is_some_and(|call| call.has_waited(state, state.config.election_timeout_max))
+        self.forwarded.oldest().is_some_and(|call| call.has_waited(state, state.config.election_timeout_max))
     }
 
     /// Whether proposals have only timed out of late, and the next one is slow too. The cause may have
@@ -145,14 +110,12 @@ impl Proposals {
     pub(super) fn keep_timing_out(&self, state: &State) -> bool {
         let held = || self.held.front().map(|held| &held.call);
         let waiting = || self.waiting.front().map(|waiting| &waiting.call);
-        let appended = || self.appended.front().map(|(_, call)| call);
         let is_slow = |call: &Call| call.has_waited(state, state.config.election_timeout_min);
         self.has_timed_out
-            && [held(), waiting(), self.oldest_forwarded(), appended()].into_iter().flatten().any(is_slow)
-    }
-
-    fn oldest_forwarded(&self) -> Option<&Call> {
-        self.forwarded.values().flat_map(|forwarded| &forwarded.calls).flatten().next()
+            && [held(), waiting(), self.forwarded.oldest(), self.appended.first()]
+                .into_iter()
+                .flatten()
+                .any(is_slow)
     }
 
     /// Holds proposals back for a leadership transfer.
@@ -165,25 +128,6 @@ impl Proposals {
     fn requeue(&mut self, waiting: Waiting) {
         self.waiting_bytes += waiting.command.len();
         self.waiting.push_back(waiting);
-    }
-
-    /// Records where a proposal is in the log. Returns the one that was recorded there before.
-    fn place(&mut self, at: (Index, Term), call: Call) -> Option<Call> {
-        if self.appended.back().is_none_or(|(last, _)| *last < at) {
-            self.appended.push_back((at, call));
-            return None;
-        }
-        match self.appended.binary_search_by_key(&at, |(other, _)| *other) {
-            Ok(position) => return Some(std::mem::replace(&mut self.appended[position].1, call)),
-            Err(position) => self.appended.insert(position, (at, call)),
-        }
-        None
-    }
-
-    /// A forward that overflows a queue ends with an unknown outcome, so only a few are in flight.
-    fn is_congested(&self) -> bool {
-        self.forwarded.len() >= FORWARDS_MAX
-            || self.forwarded.values().map(|forward| forward.bytes).sum::<usize>() >= FORWARD_BYTES_MAX
     }
 
     /// Queues a proposal, or fails it at once if it exceeds a limit.
@@ -387,7 +331,7 @@ impl Proposals {
 
     /// The next forward follows after a pause, because it may meet the same obstacle.
     fn take_back(&mut self, state: &State, sequence: u64, commands: &[Bytes], stage: Stage) {
-        let Some(forwarded) = self.forwarded.remove(&sequence) else { return };
+        let Some(forwarded) = self.forwarded.take(sequence) else { return };
         for (call, command) in forwarded.calls.into_iter().zip(commands).rev() {
             let Some(call) = call else { continue };
             let place = self.waiting.partition_point(|other| other.call.number < call.number);
@@ -435,7 +379,7 @@ impl Proposals {
                 self.fail(state, call, ProposeError::Overloaded("uncommitted_bytes_max"));
                 continue;
             }
-            self.place((index, state.term()), call);
+            self.appended.place((index, state.term()), call);
             entries.push(command_entry(state, clocks, index, command));
         }
         clocks.entries_appended(&entries, state.now);
@@ -458,11 +402,13 @@ impl Proposals {
     pub(super) fn forward_waiting(&mut self, state: &mut State, leader: NodeId) {
         // A proposal that has spent half its time behind a full window would likely time out as unknown.
         let late = state.now + state.config.proposal_timeout / 2;
-        while self.waiting.front().is_some_and(|next| next.call.deadline < late) && self.is_congested() {
+        while self.waiting.front().is_some_and(|next| next.call.deadline < late)
+            && self.forwarded.is_congested()
+        {
             let Some(Waiting { call, .. }) = self.next_waiting() else { break };
             self.fail(state, call, ProposeError::Overloaded("the link to the leader"));
         }
-        while self.is_next_ready() && self.paused.is_none() && !self.is_congested() {
+        while self.is_next_ready() && self.paused.is_none() && !self.forwarded.is_congested() {
             let transcoder = self.waiting.front().and_then(|next| next.stage.transcoder());
             let mut bytes = 0;
             let mut commands = Vec::new();
@@ -476,92 +422,29 @@ impl Proposals {
                 commands.push(command);
                 calls.push(Some(call));
             }
-            self.sequence += 1;
-            let sequence = self.sequence;
-            let bytes = commands.iter().map(Bytes::len).sum();
-            self.forwarded.insert(sequence, Forwarded { bytes, term: state.term(), calls });
-            let boot = state.boot;
-            match transcoder {
-                None => state.send(leader, Payload::Forward { boot, sequence, commands }),
-                Some(transcoder) => {
-                    let forward = Transcoding::Forward { boot, sequence, transcoder, commands };
-                    state.send_control(leader, Control::Transcoding(forward));
-                }
-            }
+            self.forwarded.send(state, leader, transcoder, calls, commands);
         }
     }
 
     /// On a leader: appends another node's commands, at most once.
-    ///
-    /// Each process numbers its forwards. A duplicate or reordered one gets no reply, because a refusal would
-    /// be false if the first copy was appended.
     pub(super) fn forward_received(
         &mut self,
         state: &mut State,
         consensus: &mut Consensus,
         vocabularies: &mut Vocabularies,
         clocks: &mut Clocks,
-        Forward { from, boot, sequence, transcoder, mut commands }: Forward,
+        forward: Forward,
     ) {
-        let sender = (from, boot);
-        replication::call_forwarded(state, from);
-        if !state.is_leader()
-            || (self.received.len() >= FORWARDING_BOOTS_MAX && !self.received.contains_key(&sender))
-        {
-            return;
-        }
-        let newest = self.received.entry(sender).or_insert(0);
-        if sequence <= *newest {
-            return;
-        }
-        *newest = sequence;
-
-        let oldest = match vocabularies.oldest_for_forward(state, from, boot, transcoder) {
-            Oldest::None => None,
-            Oldest::Members(members) => Some(members),
-            Oldest::Unknown => Some(Vec::new()),
-        };
-        if let Some(oldest) = oldest {
-            let returned = Transcoding::Returned { boot, sequence, oldest, commands };
-            return state.send_control(from, Control::Transcoding(returned));
-        }
-
-        let author = transcoder.map_or(Author::Proposer(from, boot), Author::Transcoder);
-        let mut unfit = BTreeMap::new();
-        let mut position = 0;
-        commands.retain(|command| {
-            let cause = vocabularies.check(state, author, command);
-            let is_fit = cause.is_none();
-            if let Some(cause) = cause {
-                unfit.insert(position, cause);
-            }
-            position += 1;
-            is_fit
-        });
-        let first = if consensus.transfer.is_drained() {
-            None
-        } else {
-            self.append_forwarded(state, &mut consensus.replication, clocks, from, commands)
-        };
-        if unfit.is_empty() {
-            state.send(from, Payload::Forwarded { boot, sequence, first });
-        } else {
-            state.send_control(from, Control::PartlyForwarded { boot, sequence, first, unfit });
-        }
+        let entry_bytes_max = self.entry_bytes_max(state);
+        self.receiver.receive(state, consensus, vocabularies, clocks, entry_bytes_max, forward);
     }
 
     /// Fails the commands that the leader has left out of a forward. The others then have consecutive
     /// indexes.
-    pub(super) fn fail_unfit(&mut self, state: &mut State, sequence: u64, mut unfit: BTreeMap<u32, Unfit>) {
-        let Some(mut forwarded) = self.forwarded.remove(&sequence) else { return };
-        for (call, position) in std::mem::take(&mut forwarded.calls).into_iter().zip(0..) {
-            match (unfit.remove(&position), call) {
-                (None, call) => forwarded.calls.push(call),
-                (Some(cause), Some(call)) => self.fail(state, call, cause.into()),
-                (Some(_), None) => {}
-            }
+    pub(super) fn fail_unfit(&mut self, state: &mut State, sequence: u64, unfit: BTreeMap<u32, Unfit>) {
+        for (call, cause) in self.forwarded.take_unfit(sequence, unfit) {
+            self.fail(state, call, cause.into());
         }
-        self.forwarded.insert(sequence, forwarded);
     }
 
     #[cfg(feature = "driver")]
@@ -569,11 +452,11 @@ impl Proposals {
         self.held.shrink_to_fit();
         self.window.free_buffers();
         self.waiting.shrink_to_fit();
-        self.appended.shrink_to_fit();
+        self.appended.free_buffers();
     }
 
     pub(super) fn stepped_down(&mut self) {
-        self.received.clear();
+        self.receiver.stepped_down();
     }
 
     /// Records where the leader has appended a forward, or that it has refused it.
@@ -588,7 +471,7 @@ impl Proposals {
         if first.is_some_and(|first| first == 0 || first >= Index::MAX / 2) {
             return state.refuse(from, "a log index that is out of range");
         }
-        let Some(forwarded) = self.forwarded.remove(&sequence) else { return };
+        let Some(forwarded) = self.forwarded.take(sequence) else { return };
         let Some(first) = first else {
             let error = match state.log.last() == 0 || state.is_member(state.node()) {
                 true => ProposeError::Overloaded("the leader"),
@@ -603,7 +486,7 @@ impl Proposals {
                 // The entry was applied before this reply arrived, so its response is gone.
                 self.fail(state, call, ProposeError::Overtaken);
             } else {
-                let displaced = self.place((index, forwarded.term), call);
+                let displaced = self.appended.place((index, forwarded.term), call);
                 if let Some(displaced) = displaced {
                     state.refuse(from, "two commands at the same index and term");
                     self.fail(state, displaced, ProposeError::LeaderLost);
@@ -621,10 +504,8 @@ impl Proposals {
         for waiting in &mut self.waiting {
             waiting.stage = Stage::Proposed;
         }
-        let lost = std::mem::take(&mut self.forwarded);
-        for forwarded in lost.into_values() {
-            self.fail_all(state, forwarded.calls.into_iter().flatten(), ProposeError::LeaderLost);
-        }
+        let lost = self.forwarded.take_all();
+        self.fail_all(state, lost, ProposeError::LeaderLost);
     }
 
     /// Marks this node's proposals in a batch that is about to be applied, and fails those that were
@@ -632,13 +513,9 @@ impl Proposals {
     pub(super) fn resolve(&mut self, state: &mut State, entries: &mut [Committed]) {
         let mut cost = 0;
         for entry in entries.iter_mut() {
-            while let Some(&((index, term), call)) = self.appended.front() {
-                if index > entry.id.index {
-                    break;
-                }
-                self.appended.pop_front();
+            while let Some((id, call)) = self.appended.pop_through(entry.id.index) {
                 // An index and a term identify one entry, so the command need not be compared.
-                if EntryId::new(term, index) == entry.id {
+                if id == entry.id {
                     self.count -= 1;
                     self.succeeded = state.now;
                     self.has_timed_out = false;
@@ -651,31 +528,15 @@ impl Proposals {
         }
         let Some(last) = entries.last() else { return };
         self.window.dispatched(last.id.index, cost);
-        if last.id.term > self.resolved_term {
-            self.resolved_term = last.id.term;
-            self.fail_earlier_terms(state);
-        }
-    }
-
-    /// Terms never decrease along the log, so no entry of an earlier term can follow the committed one.
-    ///
-    /// Such proposals must not wait until the log reaches their indexes. They may fill the window, and so
-    /// keep this node from adding to the log.
-    fn fail_earlier_terms(&mut self, state: &mut State) {
-        for ((index, term), call) in std::mem::take(&mut self.appended) {
-            if term < self.resolved_term {
-                self.fail(state, call, ProposeError::LeaderChanged);
-            } else {
-                self.appended.push_back(((index, term), call));
-            }
-        }
+        let ruled_out = self.appended.take_earlier_terms(last.id.term);
+        self.fail_all(state, ruled_out, ProposeError::LeaderChanged);
     }
 
     /// Fails the proposals whose entries a snapshot has replaced. Their outcome is unknown.
     pub(super) fn overtaken(&mut self, state: &mut State, through: Index) {
-        let count = self.appended.partition_point(|((index, _), _)| *index <= through);
-        let overtaken = Vec::from_iter(self.appended.drain(..count).map(|(_, call)| call));
-        self.fail_all(state, overtaken, ProposeError::Overtaken);
+        while let Some((_, call)) = self.appended.pop_through(through) {
+            self.fail(state, call, ProposeError::Overtaken);
+        }
     }
 
     /// Fails the proposals that are overdue.
@@ -684,22 +545,10 @@ impl Proposals {
         if self.next_timeout_check.is_none_or(|next_timeout_check| next_timeout_check > now) {
             return;
         }
-        let late = |call: &Call| call.deadline <= now;
         let pending = self.count;
         self.expire_unsent(state, is_catching_up);
-        let mut timed_out = Vec::new();
-        self.forwarded.retain(|_, forwarded| {
-            for call in &mut forwarded.calls {
-                timed_out.extend(call.take_if(|call| late(call)));
-            }
-            forwarded.calls.iter().any(Option::is_some)
-        });
-        self.appended.retain(|(_, call)| {
-            if late(call) {
-                timed_out.push(*call);
-            }
-            !late(call)
-        });
+        let mut timed_out = self.forwarded.take_overdue(now);
+        timed_out.extend(self.appended.take_overdue(now));
         self.fail_all(state, timed_out, ProposeError::TimedOut);
         self.has_timed_out |=
             self.count < pending && now.since(self.succeeded) >= state.config.proposal_timeout;
@@ -738,33 +587,6 @@ impl Proposals {
         }
     }
 
-    /// On a leader: returns the index of the first command, or `None` if it refuses them all.
-    fn append_forwarded(
-        &self,
-        state: &mut State,
-        replication: &mut Replication,
-        clocks: &mut Clocks,
-        from: NodeId,
-        commands: Vec<Bytes>,
-    ) -> Option<Index> {
-        let max = self.entry_bytes_max(state);
-        let too_large = commands.iter().any(|command| command.len() > max);
-        if !state.is_member(from) || too_large || commands.is_empty() {
-            return None;
-        }
-        let last = state.log.last();
-        let bytes = commands.iter().map(|command| command.len() + ENTRY_OVERHEAD_BYTES).sum();
-        if !replication.reserve(state, last + commands.len() as u64, bytes, Priority::Normal) {
-            return None;
-        }
-        let entries = commands.into_iter().zip(last + 1..);
-        let entries: Vec<_> =
-            entries.map(|(command, index)| command_entry(state, clocks, index, command)).collect();
-        clocks.entries_appended(&entries, state.now);
-        state.append(entries);
-        Some(last + 1)
-    }
-
     /// The largest stored command. A typed one may be larger than the limit with its names.
     fn entry_bytes_max(&self, state: &State) -> usize {
         let factor = if self.has_typed_commands { 8 } else { 1 };
@@ -792,16 +614,3 @@ impl From<Unfit> for ProposeError {
         Self::Incompatible { reason, members }
     }
 }
-
-fn command_entry(state: &State, clocks: &Clocks, index: Index, command: Bytes) -> Entry {
-    Entry {
-        id: EntryId::new(state.term(), index),
-        payload: EntryPayload::Command(clocks.stamp(state, command)),
-    }
-}
-
-/// The most processes whose forwards a leader tracks in one term. Forwards from others are dropped.
-const FORWARDING_BOOTS_MAX: usize = 4096;
-
-const FORWARDS_MAX: usize = 256;
-const FORWARD_BYTES_MAX: usize = 2 << 20;

@@ -6,27 +6,13 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
 
-use super::{FORWARD_BYTES_MAX, FORWARDS_MAX, Waiting};
+use super::call::{Stage, Waiting};
+use super::forwards::{FORWARD_BYTES_MAX, FORWARDS_MAX};
 use crate::engine::consensus::State;
 use crate::engine::transcoder::Transcoder;
 use crate::types::entry::ENTRY_OVERHEAD_BYTES;
-use crate::types::envelope::{Control, Program, Transcoded, Transcoding};
+use crate::types::envelope::{Control, Transcoded, Transcoding};
 use crate::types::error::ProposeError;
-
-/// Which program has encoded a waiting proposal.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Stage {
-    Proposed,
-    /// The same as `Proposed` once that request is no longer in flight.
-    Requested(u64),
-    Transcoded(Program),
-}
-
-impl Stage {
-    pub(super) fn transcoder(self) -> Option<Program> {
-        if let Self::Transcoded(program) = self { Some(program) } else { None }
-    }
-}
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Requests {
