@@ -188,7 +188,8 @@ impl Carts {
         lost: &'static str,
         back: &'static str,
     ) -> Result<(), Violation> {
-        if let Some(value) = read.values.iter().find(|value| write.replaces.contains(value)) {
+        let is_back = |value: &&i64| write.replaces.contains(value) && !self.may_appear_twice(**value);
+        if let Some(value) = read.values.iter().find(is_back) {
             return Err(Violation::new(
                 back,
                 format!("{value} is in {read:?}\nand was replaced by {write:?}"),
@@ -220,6 +221,16 @@ impl Carts {
             return Err(Violation::new(lost, format!("{write:?}\nis not in {read:?}")));
         }
         Ok(())
+    }
+
+    /// Whether a last-writer-wins value from outside a session was read while its write was in flight. That write's
+    /// second round may then follow a write that has replaced the value.
+    fn may_appear_twice(&self, value: i64) -> bool {
+        let write = &self.writes[self.by_value[&value]];
+        let is_in_flight = |read: &Read| write.ended.is_none_or(|ended| read.begun < ended);
+        self.is_last_writer
+            && write.past.is_empty()
+            && self.reads.iter().any(|read| read.values.contains(&value) && is_in_flight(read))
     }
 
     /// Whether a value was read, or one that replaced it, or a deletion may have.
