@@ -159,6 +159,13 @@ impl Options {
         self.faults.clocks.jumps.is_none().then(|| time + time * DRIFT_PPM_MAX / 1_000_000)
     }
 
+    /// The least that a leader's stamps advance in this much true time. `None` if clocks jump, or if a command
+    /// may have no stamp.
+    pub fn stamped_time_min(&self, time: Duration) -> Option<Duration> {
+        let is_known = self.features.stamps && self.faults.clocks.jumps.is_none();
+        is_known.then(|| time - time * DRIFT_PPM_MAX / 1_000_000)
+    }
+
     /// Whether this node's disk may be corrupted, which holds if no other has been. If so, reserves that for
     /// this node.
     pub(super) fn may_rot(&self, node: NodeId) -> bool {
