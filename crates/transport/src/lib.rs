@@ -81,6 +81,7 @@ mod registry;
 #[cfg(feature = "self-describing")]
 #[cfg_attr(docsrs, doc(cfg(feature = "self-describing")))]
 mod rpc;
+mod shared;
 #[cfg(feature = "tracing")]
 #[cfg_attr(docsrs, doc(cfg(feature = "tracing")))]
 mod traced;

@@ -18,6 +18,9 @@ use crate::{CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, R
 /// `conformance` feature tests an implementation against the contract and reports violations by clause
 /// number. To add behaviour to another transport, see [`wrapped`](Self::wrapped).
 ///
+/// An [`Arc`] of a transport is a transport too, so a function that takes `&dyn Transport` accepts a reference to
+/// the `Arc` that the protocols share.
+///
 /// ```
 /// # #[cfg(not(feature = "memory"))]
 /// # fn main() {}

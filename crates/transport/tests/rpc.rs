@@ -1,10 +1,11 @@
 //! Typed calls.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_transport::error::RpcError;
 use quorate_transport::{
-    CallError, ClusterId, MemoryNetwork, NodeId, Outcome, ProtocolId, Rpc, Status, StatusCode,
+    CallError, ClusterId, MemoryNetwork, NodeId, Outcome, ProtocolId, Rpc, Status, StatusCode, Transport,
 };
 
 const TWO: NodeId = NodeId::new(2);
@@ -31,6 +32,20 @@ async fn typed_calls_report_each_failure_with_its_outcome() {
     assert!(
         matches!(wrong_response, Err(error @ RpcError::Response(_)) if error.outcome() == Outcome::Unknown)
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_arc_of_a_transport_is_a_transport() {
+    let network = MemoryNetwork::new(ClusterId::new(1));
+    let one: Arc<dyn Transport> = Arc::new(network.join(NodeId::new(1)));
+    let two = Arc::new(network.join(TWO));
+    let _registration = DIVIDE.serve(&two, async |_, (a, b)| Ok(a / b)).unwrap();
+    assert_eq!(DIVIDE.call(&one, TWO, &(6, 3)).await, Ok(2));
+
+    let shared: &dyn Transport = &one;
+    assert!(shared.can_dial());
+    assert_eq!(shared.dial(&two.advertised_address().unwrap()).await.unwrap(), TWO);
+    assert_eq!(shared.body_max(), (*one).body_max());
 }
 
 mod named {
