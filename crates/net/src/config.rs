@@ -67,7 +67,7 @@ pub struct EndpointConfig {
     /// Maximum concurrent incoming calls per protocol. Further calls fail with `Overloaded`. Default: 2,048.
     pub calls_in_max: usize,
     /// Per-protocol overrides, each 1 to [`calls_in_max`](Self::calls_in_max). Use them to bound the memory
-    /// of expensive calls. Default: none.
+    /// of expensive calls. They do not count a node's `Rpc` to itself. Default: none.
     pub calls_in_of: BTreeMap<ProtocolId, usize>,
     /// Maximum concurrent incoming calls from one peer, across protocols. Further calls fail with
     /// `Overloaded`. Default: 512.

@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId};
 use quorate_driver::handle::Stop;
+use quorate_transport::backend::Registry;
 use quorate_transport::error::{AddressError, Reason, RegisterError};
 use quorate_transport::{
     CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, Registration, SendError, Transport,
@@ -279,6 +280,10 @@ impl Transport for Endpoint {
         handler: Arc<dyn Handler>,
     ) -> Result<Registration, RegisterError> {
         self.shared.services.registry.register(protocol, handler)
+    }
+
+    fn registry(&self) -> Option<&Registry> {
+        Some(&self.shared.services.registry)
     }
 
     fn events(&self) -> PeerEvents {

@@ -102,3 +102,16 @@ fn a_rejected_setting_is_logged_with_its_value() {
         logs.assert_has("mode is 0o1777, but must be 0 to 0o777");
     }
 }
+
+#[tokio::test]
+async fn an_endpoint_makes_an_rpc_to_itself_until_it_shuts_down() {
+    use quorate_transport::{Outcome, ProtocolId, Rpc};
+
+    const DOUBLE: Rpc<u32, u32> = Rpc::named(ProtocolId::USER);
+    let endpoint = crate::roads::builder(crate::roads::ONE).bind("127.0.0.1:0").await.unwrap();
+    let own = endpoint.local().node;
+    let _registration = DOUBLE.serve(&endpoint, async |_, number| Ok(2 * number));
+    assert_eq!(DOUBLE.call(&endpoint, own, &21).await, Ok(42));
+    endpoint.shutdown().await;
+    assert_eq!(DOUBLE.call(&endpoint, own, &21).await.unwrap_err().outcome(), Outcome::NotDone);
+}

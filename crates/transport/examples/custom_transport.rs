@@ -98,6 +98,9 @@ impl Transport for BrokerTransport {
     ) -> Result<Registration, RegisterError> {
         self.registry.register(protocol, handler)
     }
+    fn registry(&self) -> Option<&Registry> {
+        Some(&self.registry)
+    }
 }
 
 #[tokio::main(flavor = "current_thread", start_paused = true)]

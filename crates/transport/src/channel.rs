@@ -128,6 +128,7 @@ use self::medium::{Mailbox, Route};
 pub use self::medium::{Publisher, Receiver, Sender};
 use self::node::Node;
 use crate::error::{AddressError, Reason, RegisterError};
+use crate::registry::Registry;
 use crate::{
     CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, Registration, SendError, Transport,
 };
@@ -230,6 +231,10 @@ impl Transport for ChannelTransport {
         handler: Arc<dyn Handler>,
     ) -> Result<Registration, RegisterError> {
         self.node.registry.register(protocol, handler)
+    }
+
+    fn registry(&self) -> Option<&Registry> {
+        Some(&self.node.registry)
     }
 
     fn events(&self) -> PeerEvents {

@@ -13,6 +13,7 @@ use self::network::{Member, Shared};
 pub use self::network::{MemoryConfig, MemoryNetwork};
 use crate::error::{AddressError, Reason, RegisterError};
 use crate::letter::Letter;
+use crate::registry::Registry;
 use crate::{
     CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, Registration, SendError, Transport,
 };
@@ -65,6 +66,10 @@ impl Transport for MemoryTransport {
         handler: Arc<dyn Handler>,
     ) -> Result<Registration, RegisterError> {
         self.member.registry.register(protocol, handler)
+    }
+
+    fn registry(&self) -> Option<&Registry> {
+        Some(&self.member.registry)
     }
 
     fn events(&self) -> PeerEvents {

@@ -8,12 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use quorate_core::{NodeId, Outcome, Schema};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use self::encoding::Encoding;
+use crate::backend::{Letter, Registry};
 use crate::codec::CodecError;
 use crate::error::RegisterError;
 use crate::{
@@ -97,6 +99,10 @@ impl<Request, Response> Rpc<Request, Response> {
 
     /// Sends a request and waits for the response.
     ///
+    /// `to` can be the caller's own node. That call has the same encoding, timeout and size limits, and counts
+    /// towards the protocol's limit on concurrent calls. It uses no connection, so the wrappers that count or
+    /// delay outgoing calls do not see it. Your own transport needs [`Transport::registry`] for it.
+    ///
     /// ```
     /// use quorate_transport::error::RpcError;
     /// use quorate_transport::{NodeId, ProtocolId, Rpc, Transport};
@@ -127,7 +133,13 @@ impl<Request, Response> Rpc<Request, Response> {
     {
         let body = self.encoding.encode(request).map_err(RpcError::Request)?;
         let message = Message::new(self.protocol, body).on_lane(self.lane).within(self.timeout);
-        self.encoding.decode(&transport.call(to, message).await?).map_err(RpcError::Response)
+        let response = match transport.registry() {
+            Some(registry) if to == transport.local().node => {
+                call_own_node(transport, registry, message).await?
+            }
+            _ => transport.call(to, message).await?,
+        };
+        self.encoding.decode(&response).map_err(RpcError::Response)
     }
 
     /// Answers requests with `handler` until the returned guard is dropped. The notes on [`Handler::on_call`]
@@ -186,6 +198,24 @@ impl<Request, Response> Rpc<Request, Response> {
     pub const fn on_lane(self, lane: Lane) -> Self {
         Self { lane, ..self }
     }
+}
+
+async fn call_own_node(
+    transport: &dyn Transport,
+    registry: &Registry,
+    message: Message,
+) -> Result<Bytes, CallError> {
+    // A request that a peer would refuse must not work only while this node owns its key.
+    let max = transport.body_max();
+    if message.body.len() > max {
+        return Err(CallError::TooLarge { len: message.body.len(), max });
+    }
+    let (letter, reply) = Letter::request(message)?;
+    if let Some(handling) = letter.open(*transport.local(), registry, max) {
+        // As on a peer, the handler goes on while the caller is not polled. It ends when `reply` is dropped.
+        tokio::spawn(async move { handling.await.send() });
+    }
+    reply.wait().await
 }
 
 impl<Request, Response> Clone for Rpc<Request, Response> {

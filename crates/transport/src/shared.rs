@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId};
 
+use crate::backend::Registry;
 use crate::error::{AddressError, RegisterError};
 use crate::{
     CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, Registration, SendError, Transport,
@@ -43,6 +44,10 @@ impl<T: Transport + ?Sized> Transport for Arc<T> {
         handler: Arc<dyn Handler>,
     ) -> Result<Registration, RegisterError> {
         T::register(self, protocol, handler)
+    }
+
+    fn registry(&self) -> Option<&Registry> {
+        T::registry(self)
     }
 
     fn events(&self) -> PeerEvents {

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use quorate_core::{ClusterId, NodeId};
 
+use crate::backend::Registry;
 use crate::error::{AddressError, RegisterError};
 use crate::{CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, Registration, SendError};
 
@@ -53,7 +54,8 @@ use crate::{CallError, Handler, Message, NodeIdentity, PeerEvents, ProtocolId, R
 /// ## Identity
 ///
 /// 1. [`local`](Self::local) never changes. Peers see it as the sender of this node's messages.
-/// 2. Sending to the local node, or to a node without an address, fails with `UnknownPeer`.
+/// 2. Sending to the local node, or to a node without an address, fails with `UnknownPeer`. An `Rpc` reaches
+///    the local node through [`registry`](Self::registry) instead.
 ///
 /// ## Messages
 ///
@@ -221,6 +223,16 @@ pub trait Transport: Send + Sync + 'static {
         protocol: ProtocolId,
         handler: Arc<dyn Handler>,
     ) -> Result<Registration, RegisterError>;
+
+    /// Returns the table in which [`register`](Self::register) keeps the handlers. An `Rpc` to the local node is
+    /// dispatched through that table, without a [`call`](Self::call).
+    ///
+    /// The default returns `None`, and such an `Rpc` then fails as a call to an unknown peer. A
+    /// [wrapper](Self::wrapped) that changes protocols or bodies in `call` must return `None`.
+    #[doc(alias = "loopback")]
+    fn registry(&self) -> Option<&Registry> {
+        self.wrapped()?.registry()
+    }
 
     /// Subscribes to peer connectivity. The default implementation yields no events.
     ///

@@ -420,3 +420,12 @@ async fn a_dial_of_an_unused_id_says_what_to_do_about_generated_ids() {
     let error = one.dial("channel:3").await.unwrap_err().to_string();
     assert!(error.contains("no node with the ID 3") && error.contains("start_at"), "{error}");
 }
+
+#[cfg(feature = "self-describing")]
+#[tokio::test(start_paused = true)]
+async fn a_node_on_a_channel_makes_an_rpc_to_itself() {
+    const DOUBLE: quorate_transport::Rpc<u32, u32> = quorate_transport::Rpc::named(ProtocolId::USER);
+    let node = Broker::default().start(NodeId::new(1), |_| {});
+    let _registration = DOUBLE.serve(&node, async |_, number| Ok(2 * number));
+    assert_eq!(DOUBLE.call(&node, NodeId::new(1), &21).await, Ok(42));
+}

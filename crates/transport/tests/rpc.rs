@@ -48,6 +48,66 @@ async fn an_arc_of_a_transport_is_a_transport() {
     assert_eq!(shared.body_max(), (*one).body_max());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_call_to_the_own_node_ends_as_a_call_to_a_peer_does() {
+    const PAD: Rpc<String, String> = Rpc::named(ProtocolId::USER).within(Duration::from_secs(1));
+    let network = MemoryNetwork::new(ClusterId::new(1));
+    let one = network.join(NodeId::new(1));
+    let two = network.join(TWO);
+    let too_long = "x".repeat(two.body_max());
+    let unserved = PAD.call(&two, TWO, &String::new()).await.unwrap_err();
+    assert_eq!(Err(unserved), PAD.call(&one, TWO, &String::new()).await);
+
+    let response = too_long.clone();
+    let _registration = PAD.serve(&two, move |_, request: String| {
+        let response = response.clone();
+        async move {
+            match request.as_str() {
+                "hang" => std::future::pending().await,
+                "panic" => panic!("a bug in the handler"),
+                "long response" => Ok(response),
+                _ => Ok(request),
+            }
+        }
+    });
+    assert_eq!(PAD.call(&two, TWO, &"hello".to_owned()).await.unwrap(), "hello");
+    for request in ["hang", "panic", "long response", &too_long].map(str::to_owned) {
+        let own = PAD.call(&two, TWO, &request).await.unwrap_err();
+        assert_eq!(Err(own), PAD.call(&one, TWO, &request).await);
+    }
+    let without_time = PAD.within(Duration::ZERO).call(&two, TWO, &String::new()).await;
+    assert_eq!(without_time, Err(CallError::DeadlineExceeded { sent: false }.into()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_call_to_the_own_node_drops_its_handler() {
+    let two = MemoryNetwork::new(ClusterId::new(1)).join(TWO);
+    let held = Arc::new(tokio::sync::Mutex::new(()));
+    let lock = held.clone();
+    let _registration = DIVIDE.serve(&two, move |_, _| {
+        let lock = lock.clone();
+        async move {
+            let _guard = lock.lock().await;
+            std::future::pending().await
+        }
+    });
+    let second = Duration::from_secs(1);
+    tokio::time::timeout(second, DIVIDE.call(&two, TWO, &(6, 3))).await.unwrap_err();
+    assert!(tokio::time::timeout(second, held.lock()).await.is_ok());
+}
+
+#[cfg(all(feature = "faulty", feature = "metrics", feature = "tracing"))]
+#[tokio::test(start_paused = true)]
+async fn a_node_calls_itself_through_each_wrapper() {
+    use quorate_transport::faulty::Faulty;
+    use quorate_transport::telemetry::{Metered, Traced};
+
+    let two = Arc::new(MemoryNetwork::new(ClusterId::new(1)).join(TWO));
+    let two = Arc::new(Traced::new(Arc::new(Metered::new(Arc::new(Faulty::new(two, 1))))));
+    let _registration = DIVIDE.serve(&two, async |from, _| Ok(from.node.get() as u32));
+    assert_eq!(DIVIDE.call(&two, TWO, &(6, 1)).await, Ok(2));
+}
+
 mod named {
     use quorate_core::Schema;
     use serde::{Deserialize, Serialize};
