@@ -111,7 +111,7 @@ pub struct EndpointConfig {
     /// [near the open file limit](crate::manual::operations#file-descriptors), so that the process's files
     /// and peers have descriptors.
     pub connections_max: usize,
-    /// Maximum incoming handshakes in progress. Default: 64.
+    /// Maximum incoming handshakes in progress. Default: 256.
     ///
     /// At the limit, new connections wait until a handshake ends or
     /// [stalls](crate::manual::operations#bursts-of-connections).
@@ -194,7 +194,7 @@ impl Default for EndpointConfig {
             bulk_streams_max: 16,
             bulk_idle_max: Duration::from_secs(60),
             connections_max: 1024,
-            handshakes_max: 64,
+            handshakes_max: 256,
             handshake_timeout: Duration::from_secs(3),
             backoff_min: Duration::from_millis(50),
             backoff_max: Duration::from_secs(2),

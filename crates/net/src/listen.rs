@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::Instrument;
 
 use self::arrive::{Arrived, Arriving};
-use self::handshakes::HandshakeLimit;
+use self::handshakes::{HandshakeLimit, Progress};
 use self::headroom::Headroom;
 use self::places::Places;
 use crate::frame::{Class, Invitation};
@@ -140,11 +140,12 @@ impl Listener {
         F: Future<Output = Option<Arrived>> + Send + 'static,
     {
         let arriving = Arriving::new(self.shared.clone(), self.places.clone(), headroom);
-        let task = self.handshakes.spawn(handshake(arriving));
+        let progress = Progress::new();
+        let task = self.handshakes.spawn(progress.clone().track(handshake(arriving)));
         if headroom < Headroom::Whole {
-            self.evicted = self.in_reserve.insert(task.clone(), &mut self.rng);
+            self.evicted = self.in_reserve.insert(task.clone(), progress.clone(), &mut self.rng);
         }
-        self.arrivals.insert(task, &mut self.rng);
+        self.arrivals.insert(task, progress, &mut self.rng);
     }
 
     /// Serves an established connection. It replaces the previous one and those of earlier incarnations, and

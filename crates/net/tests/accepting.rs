@@ -15,6 +15,7 @@ use quorate_net::{Endpoint, Handle};
 use quorate_test_support::warnings::Warnings;
 use quorate_transport::error::{Reason, Refusal};
 use quorate_transport::{CallError, Lane, Message, PeerEvent, PeerEvents, Transport};
+use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -146,6 +147,13 @@ async fn a_sustained_connection_flood_locks_out_no_peer() {
     }
 }
 
+/// Node 2, with fewer handshake slots than a burst has clients.
+fn start_narrow(lines: &Lines) -> Endpoint {
+    let mut narrow = config();
+    narrow.handshakes_max = 64;
+    builder_with(TWO, narrow).start(lines.clone(), lines.listen("two")).expect("the configuration is valid")
+}
+
 /// Starts 120 distant nodes together, each of which calls node 2. Checks that each has dialled once.
 async fn connect_together(lines: &Lines) {
     let dialled = lines.dialled().len();
@@ -166,7 +174,7 @@ async fn connect_together(lines: &Lines) {
 async fn a_burst_of_clients_waits_at_the_handshake_limit_and_evicts_only_silent_connections() {
     for silent in [0, 10, 64] {
         let lines = Lines::default();
-        let two = start_as(&lines, TWO, 2, "two");
+        let two = start_narrow(&lines);
         let (_echo, _registered) = Echo::register(&two);
         let _silent = Vec::from_iter((0..silent).map(|_| lines.dial("two").expect("two listens")));
         connect_together(&lines).await;
@@ -176,7 +184,7 @@ async fn a_burst_of_clients_waits_at_the_handshake_limit_and_evicts_only_silent_
 #[tokio::test(start_paused = true)]
 async fn a_peer_gets_through_a_flood_that_began_before_it_and_a_later_burst_waits_again() {
     let lines = Lines::default();
-    let two = start_as(&lines, TWO, 2, "two");
+    let two = start_narrow(&lines);
     let (_echo, _registered) = Echo::register(&two);
     let far = WithLatency(lines.clone(), Duration::from_millis(20));
     let one = builder_with(ONE, config()).start_client(far).expect("the configuration is valid");
@@ -191,6 +199,36 @@ async fn a_peer_gets_through_a_flood_that_began_before_it_and_a_later_burst_wait
     }
     sleep(config().handshake_timeout).await;
     connect_together(&lines).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn connections_that_trickle_bytes_lock_out_no_peer() {
+    let lines = Lines::default();
+    let two = start_narrow(&lines);
+    let (_echo, _registered) = Echo::register(&two);
+    let far = WithLatency(lines.clone(), Duration::from_millis(20));
+    let one = builder_with(ONE, config()).start_client(far).expect("the configuration is valid");
+    let trickling = async {
+        let mut connections = JoinSet::new();
+        loop {
+            let mut stream = lines.dial("two").expect("two listens");
+            connections.spawn(async move {
+                while stream.write_all(&[0]).await.is_ok() {
+                    sleep(Duration::from_millis(700)).await;
+                }
+            });
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    let connecting = async {
+        sleep(3 * config().handshake_timeout).await;
+        one.set_peer(TWO, "two");
+        timeout(Duration::from_secs(1), echoed(&one, TWO, "let in")).await.expect("the backlog is short");
+    };
+    tokio::select! {
+        () = trickling => {}
+        () = connecting => {}
+    }
 }
 
 /// A listener with this connection limit, and a peer that takes the first slot.

@@ -454,6 +454,38 @@ async fn a_flood_of_half_open_handshakes_keeps_no_honest_node_out() {
     }
 }
 
+/// Starts 120 clients together, each of whose steps takes `delay`. Returns how many of their first calls fail.
+async fn failures_of_slow_clients(server_config: EndpointConfig, delay: Duration) -> usize {
+    let lines = Lines::default();
+    let tls = Tls::with_secret(&quorate_net::tls::Secret::new("a".repeat(32)).expect("it is long enough"));
+    let tls = tls.expect("the secret is valid");
+    let two = builder_with(TWO, server_config)
+        .start(tls.connector(lines.clone()), tls.acceptor(lines.listen("two")));
+    let two = two.expect("the configuration is valid");
+    let _echoing = Echo::register(&two);
+    let mut calls = tokio::task::JoinSet::new();
+    for node in 100..220 {
+        let slow = tls.connector(WithLatency(lines.clone(), delay));
+        let client = builder_with(NodeId::new(node), patient()).start_client(slow);
+        let client = client.expect("the configuration is valid");
+        client.set_peer(TWO, "two");
+        calls.spawn(async move { client.call(TWO, Message::new(PROTOCOL, "hi")).await.map(|_| client) });
+    }
+    soon(calls.join_all()).await.iter().filter(|result| result.is_err()).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_handshake_that_makes_progress_is_not_evicted() {
+    let mut narrow = config();
+    narrow.handshakes_max = 64;
+    assert_eq!(failures_of_slow_clients(narrow, Duration::from_millis(400)).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn by_default_120_clients_may_each_pause_for_longer_than_the_stall_time() {
+    assert_eq!(failures_of_slow_clients(config(), Duration::from_millis(600)).await, 0);
+}
+
 #[cfg(feature = "tls-aws-lc")]
 #[tokio::test]
 async fn both_providers_can_be_used_at_once() {
