@@ -41,8 +41,8 @@ pub struct Config {
     /// The detection target. Default: one false positive per peer per hour.
     pub aim: Aim,
     /// How long to wait for a newly watched peer's first heartbeat, at least `interval`. Default: 10 s, which
-    /// lets nodes that start together connect. [`every`](Self::every) raises it to three intervals, and
-    /// [`for_detection_within`](Self::for_detection_within) to the detection time.
+    /// lets nodes that start together connect. [`for_detection_within`](Self::for_detection_within) sets it to
+    /// the detection time, and [`every`](Self::every) raises it to three intervals.
     #[cfg_attr(feature = "serde", serde(with = "quorate_core::config::duration"))]
     pub first_wait: Duration,
     /// The maximum wait for a heartbeat, above `interval`. Default: 60 s; [`every`](Self::every) raises it to
@@ -157,6 +157,10 @@ impl Config {
     /// Suspects a peer `time` after its last heartbeat. Sets the interval to `time / 5`, so that a false
     /// positive takes several lost heartbeats.
     ///
+    /// A peer that sends no heartbeat at all is suspected `time` after it is first watched. A peer that starts
+    /// later is trusted at its first heartbeat. To wait longer for such peers, raise
+    /// [`first_wait`](Self::first_wait).
+    ///
     /// ```
     /// use std::time::Duration;
     /// use quorate_failure_detector::Config;
@@ -166,14 +170,13 @@ impl Config {
     /// ```
     pub fn for_detection_within(time: Duration) -> Self {
         let interval = (time / 5).clamp(INTERVAL_MIN, INTERVAL_MAX);
-        let default = Self::default();
         Self {
             interval,
             aim: Aim::DetectWithin(time),
-            first_wait: default.first_wait.max(time),
+            first_wait: time,
             detection_max: time,
             local_pause: half_interval(interval),
-            ..default
+            ..Self::default()
         }
     }
 

@@ -64,7 +64,7 @@ async fn a_peer_that_never_sends_is_suspected_after_the_initial_timeout() {
     let (one, _transport) = start(&network, ONE);
     one.watch(TWO).expect("there is room");
     assert_eq!(one.status(TWO), Some(Status::Awaited));
-    tokio::time::sleep(Duration::from_millis(9_999)).await;
+    tokio::time::sleep(Duration::from_millis(499)).await;
     assert_eq!(one.status(TWO), Some(Status::Awaited));
     tokio::time::sleep(Duration::from_millis(2)).await;
     assert_eq!(one.status(TWO), Some(Status::Suspected));
@@ -543,4 +543,21 @@ async fn a_closed_transport_fails_the_health_check() {
     network.crash(ONE);
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(one.health().is_err_and(|why| why.is_stopped()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_is_down_from_the_start_is_suspected_after_the_detection_time() {
+    let network = MemoryNetwork::new(ClusterId::new(1));
+    let config = Config::for_detection_within(Duration::from_secs(1));
+    let one = FailureDetector::start(Arc::new(network.join(ONE)), config.clone()).unwrap();
+    one.watch(TWO).unwrap();
+    tokio::time::sleep(Duration::from_millis(950)).await;
+    assert!(!one.is_suspected(TWO));
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    assert!(one.is_suspected(TWO));
+
+    let two = FailureDetector::start(Arc::new(network.join(TWO)), config).unwrap();
+    two.watch(ONE).unwrap();
+    tokio::time::sleep(Duration::from_millis(250)).await;
+    assert!(!one.is_suspected(TWO) && !two.is_suspected(ONE));
 }
