@@ -4,7 +4,7 @@
 //! cargo run -p quorate-clocks --example hello_clocks
 //! ```
 
-use quorate_clocks::{Causality, HybridClock, HybridConfig, LamportClock, VectorClock, WallSource};
+use quorate_clocks::{Causality, HybridClock, LamportClock, VectorClock};
 use quorate_core::{NodeId, StoreId};
 
 fn main() -> Result<(), quorate_clocks::Error> {
@@ -23,8 +23,8 @@ fn main() -> Result<(), quorate_clocks::Error> {
     assert_eq!(b.compare(&sent), Causality::After);
 
     // Hybrid: respects causality and stays close to wall-clock time.
-    let clock = || HybridClock::new(WallSource::new(), HybridConfig::default());
-    let (a, b) = (clock(), clock());
+    let a = HybridClock::default();
+    let b = HybridClock::default();
     let sent = a.now()?;
     println!("hybrid:  sent {sent}, received {}", b.receive(sent)?);
     Ok(())

@@ -61,12 +61,21 @@ pub enum Error {
         bound: HybridStamp,
     },
 
+    /// A clock from `HybridClock::open` could not write its next bound. The next call tries again.
+    #[cfg(feature = "std")]
+    #[error("timestamp not issued: cannot write the clock's file ({kind}); check its disk, then retry")]
+    #[non_exhaustive]
+    BoundNotStored {
+        /// The kind of the I/O error.
+        kind: std::io::ErrorKind,
+    },
+
     /// The wall clock is more than `HybridConfig::leap_max` past the persisted bound. Bounds cannot decrease,
     /// so following a wrong clock would keep this node's timestamps in the future. Correct the clock. If the
-    /// node really was down that long, call `HybridClock::propose_leap`.
+    /// node really was down that long, raise `leap_max` or call `HybridClock::propose_leap`.
     #[error(
         "no bound proposed: wall clock {wall} is more than `leap_max` past the persisted bound {bound}; \
-         correct the clock, or call `propose_leap` if it is right"
+         correct the clock or, if it is right, raise `leap_max` or call `propose_leap`"
     )]
     Leap {
         /// The wall clock reading.

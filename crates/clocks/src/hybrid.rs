@@ -1,5 +1,7 @@
 //! Hybrid logical clocks (Kulkarni, Demirbas, Madappa, Avva and Leone 2014, "Logical Physical Clocks").
 
+#[cfg(feature = "std")]
+mod bound_file;
 mod clock;
 mod stamp;
 mod unique;

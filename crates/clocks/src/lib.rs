@@ -1,5 +1,6 @@
 // The first definition of a label wins, so an item whose feature is off links to the table of features.
 #![cfg_attr(not(feature = "std"), doc = "[`quorate_core::Checkable`]: #features")]
+#![cfg_attr(not(feature = "std"), doc = "[`HybridClock::open`]: #features")]
 //! [guide]: guide
 //! [design]: manual::design
 //! [`BoundedClock`]: BoundedClock
@@ -10,8 +11,8 @@
 //! [`DottedSet::put`]: DottedSet::put
 //! [`HybridClock`]: HybridClock
 //! [`HybridClock::bound`]: HybridClock::bound
-//! [`HybridClock::new`]: HybridClock::new
 //! [`HybridClock::now`]: HybridClock::now
+//! [`HybridClock::open`]: HybridClock::open
 //! [`HybridClock::receive`]: HybridClock::receive
 //! [`HybridConfig::drift_max`]: HybridConfig::drift_max
 //! [`HybridStamp`]: hybrid::HybridStamp

@@ -17,3 +17,5 @@ mod regressions;
 #[cfg(feature = "std")]
 mod sources;
 mod stamps;
+#[cfg(feature = "std")]
+mod stored;

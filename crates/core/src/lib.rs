@@ -7,7 +7,7 @@
 
 #[cfg(feature = "alloc")]
 extern crate alloc;
-#[cfg(any(feature = "fs", feature = "schema", feature = "scratch"))]
+#[cfg(any(feature = "durable", feature = "schema", feature = "scratch"))]
 extern crate std;
 
 mod backoff;

@@ -3,6 +3,9 @@
 //! The arithmetic is on a timestamp's `u64` form. The counter is its low 16 bits, so the paper's update rules
 //! reduce to `max(wall, last + 1, received + 1)`.
 
+#[cfg(feature = "std")]
+mod stored;
+
 use core::time::Duration;
 
 use quorate_core::Time;
@@ -52,14 +55,14 @@ impl Default for HybridConfig {
 /// - [`receive`](Self::receive) rejects a timestamp that would move the clock more than
 ///   [`HybridConfig::drift_max`] ahead of the wall clock, counter included. A node whose own clock is that
 ///   far behind therefore rejects healthy peers.
-/// - A [`durable`](Self::durable) clock does not repeat timestamps after a restart.
+/// - A clock from `open`, which keeps a bound in a file, does not repeat timestamps after a restart. Neither
+///   does a [`durable`](Self::durable) clock, whose bound you store yourself.
 ///
 /// ```
-/// use quorate_clocks::{HybridClock, HybridConfig, WallSource};
-/// let (here, there) = (
-///     HybridClock::new(WallSource::new(), HybridConfig::default()),
-///     HybridClock::new(WallSource::new(), HybridConfig::default()),
-/// );
+/// use quorate_clocks::HybridClock;
+///
+/// let here = HybridClock::default();
+/// let there = HybridClock::default();
 /// let sent = here.now()?;
 /// let received = there.receive(sent)?;
 /// assert!(received > sent && there.now()? > received);
@@ -78,19 +81,31 @@ pub struct HybridClock<S> {
     drift: u64,
     leap: u64,
     source: S,
+    // Set for a clock that renews its own bound.
+    #[cfg(feature = "std")]
+    file: Option<std::sync::Mutex<super::bound_file::BoundFile>>,
+}
+
+/// A clock on the system's wall clock, with the default limits. It stores nothing.
+#[cfg(feature = "std")]
+impl Default for HybridClock<crate::WallSource> {
+    fn default() -> Self {
+        Self::new(crate::WallSource::new(), HybridConfig::default())
+    }
 }
 
 impl<S: TimeSource> HybridClock<S> {
     /// Creates a clock. `source` must count from the Unix epoch: use [`WallSource`](crate::WallSource) or a
     /// [`CachedSource`](crate::source::CachedSource) of it.
     ///
-    /// Timestamps can repeat after a restart if the wall clock stepped back. Use [`durable`](Self::durable)
-    /// to prevent that.
+    /// Timestamps can repeat after a restart if the wall clock stepped back. Use `open` to prevent that.
     ///
     /// ```
+    /// use std::time::Duration;
     /// use quorate_clocks::{HybridClock, HybridConfig, WallSource};
     ///
-    /// let clock = HybridClock::new(WallSource::new(), HybridConfig::default());
+    /// let config = HybridConfig { drift_max: Duration::from_secs(2), ..Default::default() };
+    /// let clock = HybridClock::new(WallSource::new(), config);
     /// println!("{:#}", clock.now()?);
     /// # Ok::<(), quorate_clocks::Error>(())
     /// ```
@@ -115,7 +130,8 @@ impl<S: TimeSource> HybridClock<S> {
     /// # Errors
     ///
     /// [`Error::BoundReached`] if a durable clock needs a new bound, or [`Error::Exhausted`] at the end of
-    /// the timestamp range (the year 10889).
+    /// the timestamp range (the year 10889). A clock from `open` returns `Error::BoundNotStored` or
+    /// [`Error::Leap`] if it cannot renew its bound.
     #[doc(alias("new_timestamp"))]
     #[inline]
     pub fn now(&self) -> Result<HybridStamp, Error> {
@@ -162,7 +178,8 @@ impl<S: TimeSource> HybridClock<S> {
         self.advance(wall.max(received.saturating_add(1)))
     }
 
-    /// Creates a clock that stays monotonic across restarts by using a persisted upper bound.
+    /// Creates a clock that stays monotonic across restarts by using an upper bound that you persist, for
+    /// example in a database. For a bound in a file, use `open`.
     ///
     /// `persisted` is the largest bound ever stored, or `None` on the node's first start. The clock issues no
     /// timestamp until you call [`propose_bound`](Self::propose_bound), persist the proposal and
@@ -231,13 +248,7 @@ impl<S: TimeSource> HybridClock<S> {
     /// node's first start there is no bound to compare with, so check its clock beforehand.
     pub fn propose_bound(&self, ahead: Duration) -> Result<BoundProposal, Error> {
         let wall = self.wall();
-        let bound = self.bound.load(Ordering::Acquire);
-        if bound != 0 && wall.saturating_sub(bound) > self.leap {
-            return Err(Error::Leap {
-                wall: HybridStamp::from_u64(wall),
-                bound: HybridStamp::from_u64(bound),
-            });
-        }
+        self.check_leap(wall, Duration::ZERO)?;
         Ok(self.propose(wall, ahead))
     }
 
@@ -260,7 +271,27 @@ impl<S: TimeSource> HybridClock<S> {
         let leap = stamp_distance(config.leap_max);
         // A corrupt bound of `u64::MAX` would otherwise be issued repeatedly.
         let bound = bound.min(u64::MAX - 1);
-        Self { last: PaddedAtomic::new(last), bound: AtomicU64::new(bound), drift, leap, source }
+        Self {
+            last: PaddedAtomic::new(last),
+            bound: AtomicU64::new(bound),
+            drift,
+            leap,
+            source,
+            #[cfg(feature = "std")]
+            file: None,
+        }
+    }
+
+    /// Refuses a wall clock that is more than `leap_max` plus `idle_time` past the bound.
+    fn check_leap(&self, wall: u64, idle_time: Duration) -> Result<(), Error> {
+        let bound = self.bound.load(Ordering::Acquire);
+        if bound != 0 && wall.saturating_sub(bound) > self.leap.saturating_add(stamp_distance(idle_time)) {
+            return Err(Error::Leap {
+                wall: HybridStamp::from_u64(wall),
+                bound: HybridStamp::from_u64(bound),
+            });
+        }
+        Ok(())
     }
 
     fn propose(&self, wall: u64, ahead: Duration) -> BoundProposal {
@@ -285,7 +316,9 @@ impl<S: TimeSource> HybridClock<S> {
             let next = floor.max(last.saturating_add(1));
             let bound = self.bound.load(Ordering::Acquire);
             if next > bound {
-                return Err(self.bound_error(next, bound));
+                self.reach_bound(floor, next, bound)?;
+                last = self.last.load(Ordering::Relaxed);
+                continue;
             }
             match self.last.compare_exchange_weak(last, next, Ordering::Relaxed, Ordering::Relaxed) {
                 Ok(_) => return Ok(HybridStamp::from_u64(next)),
@@ -299,12 +332,21 @@ impl<S: TimeSource> HybridClock<S> {
         Error::Drift { received: HybridStamp::from_u64(received), limit: HybridStamp::from_u64(limit) }
     }
 
+    /// Raises the bound for the timestamp `wanted`, if this clock has a file.
     #[cold]
-    fn bound_error(&self, wanted: u64, bound: u64) -> Error {
+    #[cfg_attr(not(feature = "std"), expect(unused_variables))]
+    fn reach_bound(&self, floor: u64, wanted: u64, bound: u64) -> Result<(), Error> {
         if bound == u64::MAX - 1 {
-            return Error::Exhausted;
+            return Err(Error::Exhausted);
         }
-        Error::BoundReached { wanted: HybridStamp::from_u64(wanted), bound: HybridStamp::from_u64(bound) }
+        #[cfg(feature = "std")]
+        if let Some(file) = &self.file {
+            return self.renew(file, floor, wanted);
+        }
+        Err(Error::BoundReached {
+            wanted: HybridStamp::from_u64(wanted),
+            bound: HybridStamp::from_u64(bound),
+        })
     }
 }
 
