@@ -53,7 +53,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// - A timeout of the inner client ends the call, because the server may still work on the request.
 /// - No retry starts before `Retry-After`. If that is too late, the response is returned at once.
 /// - When retries stop, the last response is returned as `Ok`, whatever its status.
-/// - It hedges only reads, and only if [your stages](Self::with_stages) have a hedge stage.
+/// - It hedges only reads, and only if you [add](Self::add_stages) a hedge stage.
 ///
 /// For hyper or a tonic channel, call [`with_body`](Self::with_body). With the feature `reqwest`, this layer
 /// itself wraps a `reqwest::Client`. The error is a [`ClientError`].
@@ -63,6 +63,9 @@ pub struct ClientLayer {
     pipelines: Arc<Pipelines>,
     /// The default stages for a gRPC call without a deadline, or `None` with the user's own stages.
     without_deadline: Option<Arc<Pipelines>>,
+    /// The default and added stages within a timeout stage, for a request that has no timeout of its own. A
+    /// circuit breaker counts a timeout stage, but not a caller's deadline.
+    with_timeout_stage: Option<Arc<Pipelines>>,
     /// The user's limit for the whole call.
     limit: Option<Duration>,
     classify: Classifier,
@@ -73,6 +76,7 @@ pub struct ClientLayer {
 /// The same stages for each kind of request.
 #[derive(Debug)]
 struct Pipelines {
+    stages: Stages,
     read: PipelineLayer<TokioClock>,
     idempotent_write: PipelineLayer<TokioClock>,
     other_write: PipelineLayer<TokioClock>,
@@ -86,10 +90,15 @@ impl Pipelines {
         };
         let unhedged = stages.clone().without_hedge();
         Ok(Arc::new(Self {
-            read: layer(stages.idempotent())?,
+            read: layer(stages.clone().idempotent())?,
             idempotent_write: layer(unhedged.clone().idempotent())?,
             other_write: layer(unhedged)?,
+            stages,
         }))
+    }
+
+    fn followed_by(&self, inner: &Stages) -> Result<Arc<Self>, StageError> {
+        Self::new(self.stages.clone().followed_by(inner.clone()))
     }
 }
 
@@ -103,7 +112,7 @@ impl ClientLayer {
     ///
     /// A `grpc-timeout` or the timeout of a reqwest request replaces the 30 s. A gRPC call without one has no
     /// limit, so set a deadline on each unary call, and keepalive on the channel. The layer has no circuit
-    /// breaker, because one client may call many servers.
+    /// breaker, because one client may call many servers. [`add_stages`](Self::add_stages) adds one.
     ///
     /// A longer timeout of the inner service, such as a `reqwest::Client`, does not extend the 30 s. For more
     /// time, use [`with_timeout`](Self::with_timeout).
@@ -132,7 +141,41 @@ impl ClientLayer {
         Ok(Self { limit: Some(limit), ..Self::new() })
     }
 
-    /// Creates a layer from your own stages, such as an attempt timeout, a hedge or a circuit breaker.
+    /// Adds stages to each attempt, such as a circuit breaker, an attempt timeout or a hedge. The layer keeps
+    /// its retries, its retry budget and its time limit.
+    ///
+    /// ```
+    /// use std::sync::Arc;
+    /// use quorate_resilience::http_middleware::ClientLayer;
+    /// use quorate_resilience::{Breaker, Stages};
+    ///
+    /// let breaker = Arc::new(Breaker::new(Default::default())?);
+    /// let layer = ClientLayer::new().add_stages(Stages::new().breaker(breaker))?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// A circuit breaker counts a call that reaches the layer's time limit as a failure. It does not count a
+    /// request's own timeout. The notes of [`with_stages`](Self::with_stages) on hedges and on
+    /// [`Stages::idempotent`] apply.
+    ///
+    /// # Errors
+    ///
+    /// [`StageError`] for a second retry stage, a timeout that is not below the layer's limit, or otherwise
+    /// invalid stages.
+    #[doc(alias("circuit breaker", "with_breaker"))]
+    pub fn add_stages(mut self, stages: Stages) -> Result<Self, StageError> {
+        self.pipelines = self.pipelines.followed_by(&stages)?;
+        if let Some(without_deadline) = &self.without_deadline {
+            self.without_deadline = Some(without_deadline.followed_by(&stages)?);
+            let timeout = Stages::new().timeout(self.limit.unwrap_or(TIMEOUT));
+            self.with_timeout_stage =
+                Some(Pipelines::new(timeout.followed_by(self.pipelines.stages.clone()))?);
+        }
+        Ok(self)
+    }
+
+    /// Creates a layer that has only your stages, for example for another retry policy or for no retries. To
+    /// keep the defaults, use [`add_stages`](Self::add_stages).
     ///
     /// The stages replace all defaults. A timeout that is the first stage also covers the response body. A
     /// timeout after the retry stage cancels its attempt. A hedge stage applies only to reads: GET, HEAD and
@@ -149,6 +192,7 @@ impl ClientLayer {
             limit: stages.outermost_timeout(),
             pipelines: Pipelines::new(stages)?,
             without_deadline: None,
+            with_timeout_stage: None,
             classify: ByStatus::classify,
             #[cfg(feature = "reqwest")]
             is_direct: false,

@@ -54,6 +54,14 @@ impl Stages {
         self
     }
 
+    /// These stages, and `inner` after them. The observer of `inner` replaces an earlier one.
+    pub(crate) fn followed_by(mut self, inner: Self) -> Self {
+        self.stages.extend(inner.stages);
+        self.idempotent |= inner.idempotent;
+        self.observer = inner.observer.or(self.observer);
+        self
+    }
+
     /// The first stage, if it is a fixed timeout. It runs from the start of the call.
     pub(crate) fn outermost_timeout(&self) -> Option<Duration> {
         match self.stages.first() {

@@ -137,6 +137,44 @@ async fn bad_requests_do_not_open_the_breaker_that_all_methods_share() {
     assert!(error.downcast_ref::<quorate_resilience::error::Rejected>().is_some());
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_added_circuit_breaker_keeps_the_retries_and_the_time_limit_and_counts_both() {
+    use quorate_resilience::clock::{Clock, TokioClock};
+
+    let short = ClientLayer::with_timeout(Duration::from_secs(2)).unwrap();
+    for (layer, limit) in [(ClientLayer::new(), 30), (short, 2)] {
+        let breaker = Arc::new(Breaker::new(BreakerConfig::default()).unwrap());
+        let failures = || breaker.counts(TokioClock::new().now()).failed;
+        let layer = layer.add_stages(Stages::new().breaker(breaker.clone())).unwrap();
+        let server = service_fn(async |request: Request<Body>| {
+            if request.uri().path() == "/hang" {
+                std::future::pending::<()>().await;
+            }
+            Ok::<_, Infallible>(response(503, &[]))
+        });
+        let client = layer.with_body(Body::new).layer(server);
+        let send =
+            |request: http::request::Builder| client.clone().oneshot(request.body(Body::empty()).unwrap());
+
+        let start = Instant::now();
+        assert!(send(Request::get("/hang")).await.unwrap_err().is_timeout());
+        assert_eq!((start.elapsed().as_secs(), failures()), (limit, 1));
+        assert_eq!(send(Request::get("/")).await.unwrap().status(), 503);
+        assert_eq!(failures(), 1 + 3);
+        assert_eq!(send(Request::post("/")).await.unwrap().status(), 503);
+        assert_eq!(failures(), 1 + 3 + 1);
+
+        let start = Instant::now();
+        assert!(send(Request::get("/hang").header("grpc-timeout", "40S")).await.unwrap_err().is_timeout());
+        assert_eq!(start.elapsed().as_secs(), 40);
+
+        breaker.force_open(TokioClock::new().now());
+        for request in [Request::get("/"), Request::post("/").header("content-type", "application/grpc")] {
+            assert_eq!(send(request).await.unwrap_err().outcome(), Outcome::NotDone);
+        }
+    }
+}
+
 #[test]
 fn grpc_statuses_are_classified() {
     let judge = |headers| ByStatus.judge(&Ok::<_, ()>(response(200, headers)));

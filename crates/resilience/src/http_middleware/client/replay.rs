@@ -92,13 +92,15 @@ where
     ) -> BoxFuture<Result<Response<DeadlineBody<GuardedBody<Out>>>, ClientError>> {
         let ReplayLayer { layer, wrap, is_idempotent, is_read_only, .. } = &self.layer;
         let is_grpc = proof::is_grpc(&parts.headers);
-        let limit = proof::grpc_timeout(&parts.headers).or(request_timeout).or(layer.limit);
-        let (pipelines, head_limit) = match (&layer.without_deadline, limit) {
+        let own_limit = proof::grpc_timeout(&parts.headers).or(request_timeout);
+        let limit = own_limit.or(layer.limit);
+        let (pipelines, head_limit) = match (&layer.without_deadline, &layer.with_timeout_stage) {
             // A gRPC call may be a quiet stream, so it has no default limit.
-            (Some(without_deadline), None) if is_grpc => (without_deadline, None),
+            (Some(without_deadline), _) if is_grpc && limit.is_none() => (without_deadline, None),
+            (_, Some(with_timeout_stage)) if own_limit.is_none() => (with_timeout_stage, None),
             (Some(_), _) => (&layer.pipelines, limit.or(Some(TIMEOUT))),
             // The user's stages enforce their own timeout, so that their circuit breaker counts it.
-            (None, _) => (&layer.pipelines, proof::grpc_timeout(&parts.headers).or(request_timeout)),
+            (None, _) => (&layer.pipelines, own_limit),
         };
         let pipeline = if proof::is_read(&parts.method) || is_read_only(&parts) {
             &pipelines.read
