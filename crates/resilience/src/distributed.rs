@@ -42,6 +42,7 @@ mod majority;
 mod members;
 mod owner;
 mod peers;
+mod quotas;
 mod registry;
 mod state;
 mod status;

@@ -3,6 +3,7 @@
 //! | Task | Type |
 //! |---|---|
 //! | Reject calls above a [`Quota`], globally or per key | [`RateLimiter`], [`KeyedLimiter`] |
+//! | Give a key its tenant's plan | [`KeyedLimiter::set_key_quota`] |
 //! | Share a quota between all instances of a service | the module `distributed`, with the feature of that name |
 //! | Limit calls per sliding window | [`SlidingCounter`] (approximate), [`SlidingLog`] (exact) |
 //! | Delay calls above a quota | [`SharedThrottle`] (fair between tenants), [`PacedLimiter`] |
@@ -27,6 +28,7 @@ mod cell;
 mod fair_queue;
 mod gcra;
 mod key;
+mod key_quotas;
 mod keyed;
 mod log;
 mod paced;
@@ -40,6 +42,8 @@ pub use self::fair_queue::FairQueueConfig;
 pub use self::gcra::RateLimiter;
 pub use self::gcra::Reservation;
 pub use self::key::{IpPrefix, LimiterKey};
+#[cfg(feature = "distributed")]
+pub(crate) use self::key_quotas::require_room;
 #[doc(alias("rate limit", "rate limiter", "rate limiting"))]
 pub use self::keyed::KeyedLimiter;
 pub use self::keyed::KeysFull;

@@ -5,6 +5,7 @@ mod accuracy;
 mod deployment;
 mod failures;
 mod full_table;
+mod key_quotas;
 #[cfg(feature = "http")]
 mod layer;
 mod oracle;

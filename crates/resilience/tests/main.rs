@@ -28,6 +28,7 @@ mod health_driver;
 #[cfg(feature = "http")]
 mod http_middleware;
 mod keeping_deadlines;
+mod key_quotas;
 mod known_faults;
 mod limit;
 mod lines;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
+use super::quotas::Quotas;
 use super::table::Table;
 use super::wire::hand_over::{Page, USAGES_MAX, Usage};
 use super::wire::{Ask, Grant};
@@ -11,35 +12,50 @@ use crate::rate_limit::Quota;
 
 /// The buckets of the keys that a node serves, and copies of those that it has served or may serve.
 pub(super) struct Buckets {
-    scale: Scale,
+    quotas: Quotas,
     table: Table<Bucket>,
 }
 
 impl Buckets {
     pub(super) fn new(quota: Quota, capacity: usize) -> Self {
-        Self { scale: Scale(quota), table: Table::new(capacity) }
+        Self { quotas: Quotas::new(quota, capacity), table: Table::new(capacity) }
+    }
+
+    pub(super) fn quotas(&self) -> &Quotas {
+        &self.quotas
+    }
+
+    pub(super) fn set_quota(&mut self, now: Time, key: u64, quota: Quota) {
+        if let Some(bucket) = self.table.find(key) {
+            bucket.rescale(self.quotas.scale_of(key), Scale(quota), now);
+        }
+        self.quotas.set(key, quota);
     }
 
     /// A full table evicts the buckets of keys that another node serves.
     pub(super) fn grant(&mut self, now: Time, ask: Ask, is_served: impl Fn(u64) -> bool) -> Grant {
-        let scale = self.scale;
+        let quotas = &self.quotas;
         if !self.table.has_room_for(ask.key) {
             self.table.sweep(|key, _| !is_served(key));
         }
-        match self.table.find_or_add(ask.key, |bucket| bucket.is_full(scale, now)) {
-            Some(bucket) => bucket.grant(scale, now, ask),
+        match self.table.find_or_add(ask.key, |key, bucket| bucket.is_full(quotas.scale_of(key), now)) {
+            Some(bucket) => bucket.grant(quotas.scale_of(ask.key), now, ask),
             None => Grant::TABLE_FULL,
         }
     }
 
     /// Copies the buckets that are in use, beginning at the key `first`. It examines a bounded number.
+    ///
+    /// A message names only the default quota, so each copy gives its used permits at that quota's rate.
     pub(super) fn page(&self, now: Time, first: u64) -> Page {
         let mut entries = self.table.entries_from(first);
         let mut usages = Vec::new();
+        let default = self.quotas.default_scale();
         for (key, bucket) in entries.by_ref().take(USAGES_MAX) {
-            let used = bucket.used(self.scale, now);
+            let scale = self.quotas.scale_of(key);
+            let used = default.convert(scale, bucket.used(scale, now));
             if used > 0 {
-                usages.push(Usage { key, refill: self.scale.duration_of(used) });
+                usages.push(Usage { key, refill: default.duration_of(used) });
             }
         }
         Page { usages, next: entries.next().map(|(key, _)| key) }
@@ -49,11 +65,13 @@ impl Buckets {
     ///
     /// The emptier bucket wins, so a copy that is repeated or late charges nothing twice.
     pub(super) fn merge(&mut self, now: Time, theirs: Quota, usage: Usage) {
-        let scale = self.scale;
+        let quotas = &self.quotas;
+        let scale = quotas.scale_of(usage.key);
         let their_ticks = usage.refill.as_nanos() * u128::from(theirs.permits());
-        let used = their_ticks.saturating_mul(scale.interval()) / Scale(theirs).interval();
+        let used = scale.convert(Scale(theirs), their_ticks);
         let full_at = scale.ticks_at(now) + used.min(scale.burst());
-        if let Some(bucket) = self.table.find_or_adopt(usage.key, |bucket| bucket.is_full(scale, now)) {
+        let is_unused = |key, bucket: &Bucket| bucket.is_full(quotas.scale_of(key), now);
+        if let Some(bucket) = self.table.find_or_adopt(usage.key, is_unused) {
             bucket.full_at = bucket.full_at.max(full_at);
         }
     }
@@ -72,6 +90,16 @@ impl Scale {
     /// The ticks between two permits.
     fn interval(self) -> u128 {
         self.0.per().as_nanos()
+    }
+
+    /// Rounds up.
+    pub(super) fn time_per_permit(self) -> Duration {
+        self.duration_of(self.interval())
+    }
+
+    /// The ticks for as many permits as `ticks` are on the scale `from`.
+    fn convert(self, from: Self, ticks: u128) -> u128 {
+        ticks.saturating_mul(self.interval()) / from.interval()
     }
 
     /// Rounds up.
@@ -94,6 +122,11 @@ pub(super) struct Bucket {
 impl Bucket {
     pub(super) fn is_full(&self, scale: Scale, now: Time) -> bool {
         self.used(scale, now) == 0
+    }
+
+    /// Moves the bucket to another quota. It keeps its number of used permits, up to the new burst.
+    pub(super) fn rescale(&mut self, from: Scale, to: Scale, now: Time) {
+        self.full_at = to.ticks_at(now) + to.convert(from, self.used(from, now)).min(to.burst());
     }
 
     /// Takes a permit from one member's share of the quota, whose burst is at least 1. Returns the permits

@@ -23,8 +23,8 @@ use crate::rate_limit::Quota;
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(deny_unknown_fields))]
 #[non_exhaustive]
 pub struct Config {
-    /// Each key's quota, for all nodes together. While the nodes have different quotas, that of a key's owner
-    /// applies.
+    /// Each key's quota, for all nodes together, unless it [has its own](super::DistributedLimiter::set_key_quota).
+    /// While the nodes have different quotas, that of a key's owner applies.
     pub quota: Quota,
     /// How long a check waits for its key's owner before it uses this node's share: 1 ms to 10 s. Default:
     /// 100 ms.
@@ -68,14 +68,14 @@ impl Config {
         self.deadline.max(ANSWER_TIME_MIN)
     }
 
-    /// The largest batch in a cluster of this many members.
-    pub(super) fn batch_max_for(&self, members: u32) -> u32 {
-        let half_burst = self.quota.burst() / 2;
+    /// The largest batch for a key with this quota, in a cluster of this many members.
+    pub(super) fn batch_max_for(&self, quota: Quota, members: u32) -> u32 {
+        let half_burst = quota.burst() / 2;
         if let Some(batch_max) = self.batch_max {
             return batch_max.min(half_burst);
         }
         let share_of = |time: Duration| {
-            let permits = u128::from(self.quota.permits()) * time.as_nanos() / self.quota.per().as_nanos();
+            let permits = u128::from(quota.permits()) * time.as_nanos() / quota.per().as_nanos();
             u32::try_from(permits / u128::from(members)).unwrap_or(u32::MAX)
         };
         share_of(BUSY_BATCH_TIME)

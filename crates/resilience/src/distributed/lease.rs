@@ -20,12 +20,19 @@ pub(crate) struct Admitted {
     pub(crate) remaining: u32,
 }
 
-/// What all keys of a limiter have in common.
+/// What follows from a key's quota and the members.
 #[derive(Clone, Copy)]
 pub(super) struct Terms {
     pub(super) scale: Scale,
     pub(super) members: u32,
     pub(super) batch_max: u32,
+}
+
+impl Terms {
+    /// The most permits that a node holds in advance.
+    fn held_max(self) -> u32 {
+        self.batch_max + self.batch_max / 2
+    }
 }
 
 #[derive(Default)]
@@ -55,8 +62,15 @@ pub(super) struct Lease {
 
 impl Lease {
     /// Whether forgetting the key would lose nothing but its debt.
-    pub(super) fn is_unused(&self, terms: Terms, now: Time) -> bool {
-        self.is_idle(now) && !self.is_requested && self.share.is_full(terms.scale, now)
+    pub(super) fn is_unused(&self, scale: Scale, now: Time) -> bool {
+        self.is_idle(now) && !self.is_requested && self.share.is_full(scale, now)
+    }
+
+    /// Moves the lease from the quota `before` to new terms.
+    pub(super) fn change_quota(&mut self, before: Scale, terms: Terms, now: Time) {
+        self.share.rescale(before, terms.scale, now);
+        self.ready = self.ready.min(terms.held_max());
+        self.forget_exhaustion();
     }
 
     pub(super) fn has_debt(&self) -> bool {
@@ -143,7 +157,8 @@ impl Lease {
             self.exhausted_until = now + RETRY_INTERVAL;
         } else if grant.ready < ask.waiting {
             // Counted from the arrival, so the clocks need not agree.
-            self.exhausted_until = now + grant.wait;
+            // An owner that has yet to learn of a larger quota must not block the key for its old interval.
+            self.exhausted_until = now + grant.wait.min(terms.scale.time_per_permit());
         }
     }
 
@@ -180,9 +195,8 @@ impl Lease {
         }
         // The permits of cancelled checks must not raise what a node can hold. Those that came too late
         // for their checks are kept for the retries.
-        let held_max = terms.batch_max + terms.batch_max / 2;
         let late = std::mem::take(&mut self.late_rejections);
-        self.ready = self.ready.min(held_max.saturating_add(late));
+        self.ready = self.ready.min(terms.held_max().saturating_add(late));
     }
 
     /// Makes the waiting checks use this node's share.

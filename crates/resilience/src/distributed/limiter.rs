@@ -12,7 +12,7 @@ use super::members::Members;
 use super::state::{Check, Job, State, Waiter};
 use super::{Config, Limiters};
 use crate::clock::{Clock, TokioClock};
-use crate::error::Rejected;
+use crate::error::{ConfigError, Rejected};
 use crate::rate_limit::{LimiterKey, Quota};
 
 /// A per-key rate limiter whose quota holds for all nodes together. [`Limiters::limiter`] creates it.
@@ -78,12 +78,51 @@ impl DistributedLimiter {
         decision.map(drop)
     }
 
-    /// Returns each key's quota.
+    /// Gives `key` a quota of its own, such as its tenant's plan, while the limiter is in use. A further call
+    /// changes that quota.
+    ///
+    /// Call it on each member, because the quota that the key's owner knows applies. Nothing is stored or sent,
+    /// so call it again at each start, directly after [`Limiters::limiter`].
+    ///
+    /// The key keeps its number of used permits, up to the new burst. So a larger burst is available at once.
+    /// Setting the same quota again changes nothing.
+    ///
+    /// ```
+    /// use quorate_resilience::distributed::DistributedLimiter;
+    /// use quorate_resilience::error::ConfigError;
+    /// use quorate_resilience::rate_limit::Quota;
+    ///
+    /// fn upgrade(limiter: &DistributedLimiter, tenant: &str) -> Result<(), ConfigError> {
+    ///     limiter.set_key_quota(tenant, Quota::per_second(1_000, 2_000)?)
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if [`Config::keys`] keys already have their own quota.
+    #[doc(alias("plan", "tier", "override"))]
+    pub fn set_key_quota<K: LimiterKey + ?Sized>(&self, key: &K, quota: Quota) -> Result<(), ConfigError> {
+        let key = key.hash(self.seed());
+        self.limiter.with_state(|state, now| {
+            state.owner.quotas().require_room_for(key, quota)?;
+            state.set_quota(now, key, quota);
+            Ok(())
+        })
+    }
+
+    /// Returns `key` to the limiter's [quota](Self::quota). Call it on each member.
+    pub fn remove_key_quota<K: LimiterKey + ?Sized>(&self, key: &K) {
+        let key = key.hash(self.seed());
+        self.limiter.with_state(|state, now| state.set_quota(now, key, self.quota()));
+    }
+
+    /// Returns the quota of each key that has none of its own.
     pub fn quota(&self) -> Quota {
         self.limiter.config.quota
     }
 
-    /// Returns the most permits that this node leases in advance for one key, with the current members.
+    /// Returns the most permits that this node leases in advance for one key, with the current members. For a key
+    /// with its own quota, [`Config::batch_max`] follows that quota.
     pub fn batch_max(&self) -> u32 {
         self.limiter.lock().batch_max()
     }
@@ -104,10 +143,10 @@ impl DistributedLimiter {
         self.limiter.id
     }
 
-    /// The time between two permits.
+    /// The quota that this node knows for a key's hash.
     #[cfg(feature = "http")]
-    pub(crate) fn interval(&self) -> std::time::Duration {
-        self.quota().per() / self.quota().permits()
+    pub(crate) fn quota_of(&self, key: u64) -> Quota {
+        self.limiter.lock().owner.quotas().of(key)
     }
 
     pub(crate) fn begin(&self, key: u64) -> Check {

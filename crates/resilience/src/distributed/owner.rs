@@ -8,6 +8,7 @@ use quorate_core::{NodeId, Time};
 use super::bucket::Buckets;
 use super::members::Members;
 use super::peers::{Peers, Phase};
+use super::quotas::Quotas;
 use super::wire::hand_over::{Action, Page, Readiness, Report, Request, Response, Usage};
 use super::wire::{Ask, Grant};
 use super::{Cause, Config};
@@ -72,6 +73,14 @@ impl Owner {
             quota: config.quota,
             buckets: Buckets::new(config.quota, config.keys),
         }
+    }
+
+    pub(super) fn quotas(&self) -> &Quotas {
+        self.buckets.quotas()
+    }
+
+    pub(super) fn set_quota(&mut self, now: Time, key: u64, quota: Quota) {
+        self.buckets.set_quota(now, key, quota);
     }
 
     /// Grants from this node's quota. It does so for any key, since the asking node may know more about the

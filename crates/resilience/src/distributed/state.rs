@@ -12,15 +12,18 @@ use super::lease::{Decision, Lease, Terms, too_many_keys};
 use super::members::Members;
 use super::owner::{Failure, Finding, Owner, Sent};
 use super::peers::Phase;
+use super::quotas::Quotas;
 use super::table::Table;
 use super::wire::hand_over::Readiness;
 use super::wire::{ASKS_MAX, Ask, Request, Response};
 use super::{Cause, Config};
+use crate::rate_limit::Quota;
 
 pub(super) struct State {
     /// After a change to it, call [`reroute`](Self::reroute).
     pub(super) owner: Owner,
     config: Config,
+    /// For the keys with the default quota.
     terms: Terms,
     /// The keys that this node checks.
     leases: Table<Lease>,
@@ -74,7 +77,7 @@ pub(crate) struct Waiter {
 impl State {
     pub(super) fn new(config: Config, members: Arc<Members>) -> Self {
         Self {
-            terms: terms(&config, &members),
+            terms: terms(&config, config.quota, members.count()),
             owner: Owner::new(&config, members),
             leases: Table::new(config.keys),
             queues: BTreeMap::new(),
@@ -99,15 +102,28 @@ impl State {
 
     /// Leases stay valid, and a queued key goes to its previous owner once more.
     pub(super) fn set_members(&mut self, now: Time, members: Arc<Members>) {
-        self.terms = terms(&self.config, &members);
+        self.terms = terms(&self.config, self.config.quota, members.count());
         self.queues.retain(|node, queue| queue.has_job || members.contains(*node));
         self.owner.peers.set_members(now, members);
     }
 
+    /// Changes the quota of one key. The caller has checked that there is room for it.
+    pub(super) fn set_quota(&mut self, now: Time, key: u64, quota: Quota) {
+        let before = self.owner.quotas().of(key);
+        if quota == before {
+            return;
+        }
+        self.owner.set_quota(now, key, quota);
+        let terms = self.terms_of(key);
+        if let Some(lease) = self.leases.find(key) {
+            lease.change_quota(Scale(before), terms, now);
+        }
+    }
+
     pub(super) fn check(&mut self, now: Time, key: u64) -> Check {
-        let terms = self.terms;
+        let terms = self.terms_of(key);
         // Any permit for an untracked key would be in addition to its quota on the other nodes.
-        let Some(lease) = find_or_add_lease(&mut self.leases, terms, now, key) else {
+        let Some(lease) = find_or_add_lease(&mut self.leases, self.owner.quotas(), now, key) else {
             return Check::Decided(Err(too_many_keys()));
         };
         lease.count_check(now);
@@ -168,8 +184,9 @@ impl State {
 
     /// Decides a check whose owner has not answered in time, or whose key no node serves.
     pub(super) fn check_share(&mut self, now: Time, key: u64) -> Decision {
-        let terms = self.terms;
-        let lease = find_or_add_lease(&mut self.leases, terms, now, key).ok_or_else(too_many_keys)?;
+        let terms = self.terms_of(key);
+        let lease =
+            find_or_add_lease(&mut self.leases, self.owner.quotas(), now, key).ok_or_else(too_many_keys)?;
         // The answer may have arrived just now.
         if let Some(decision) = lease.decide(now) {
             return decision;
@@ -199,9 +216,11 @@ impl State {
         }
         let mut request = Request { quota: self.config.quota, asks: Vec::new() };
         queue.sent = self.owner.send(now, node);
-        for key in queue.keys.drain(..queue.keys.len().min(ASKS_MAX)) {
+        let keys = Vec::from_iter(queue.keys.drain(..queue.keys.len().min(ASKS_MAX)));
+        for key in keys {
+            let terms = self.terms_of(key);
             let lease = self.leases.entry(key);
-            let batch = lease.next_batch(self.terms, now);
+            let batch = lease.next_batch(terms, now);
             request.asks.push(Ask { key, waiting: lease.count_wanted(), batch });
         }
         Some(request)
@@ -218,9 +237,10 @@ impl State {
         let finding = match response {
             Ok(Response::Granted { members_digest, grants }) if grants.len() == request.asks.len() => {
                 for (ask, grant) in request.asks.iter().zip(grants) {
+                    let terms = self.terms_of(ask.key);
                     let lease = self.leases.entry(ask.key);
-                    lease.add(self.terms, now, *ask, grant);
-                    lease.serve_waiters(self.terms, now);
+                    lease.add(terms, now, *ask, grant);
+                    lease.serve_waiters(terms, now);
                 }
                 self.note_contact(now, node);
                 self.assess(now, node, members_digest)
@@ -292,6 +312,11 @@ impl State {
         }
     }
 
+    fn terms_of(&self, key: u64) -> Terms {
+        let quota = self.owner.quotas().of(key);
+        if quota == self.config.quota { self.terms } else { terms(&self.config, quota, self.terms.members) }
+    }
+
     fn start_exchanges(&mut self) {
         self.jobs.extend(self.owner.peers.take_new_tasks().into_iter().map(Job::Exchange));
     }
@@ -310,6 +335,7 @@ impl State {
         let local = self.owner.peers.members().local();
         let is_starting = matches!(self.owner.peers.phase(), Phase::Starting { .. });
         let must_wait = is_starting || (route == Some(local) && !self.confirm_majority(now));
+        let terms = self.terms_of(key);
         let lease = self.leases.entry(key);
         match route {
             Some(node) if node != local => {
@@ -327,8 +353,8 @@ impl State {
             }
             Some(_) => {
                 let ask = Ask { key, waiting: lease.count_wanted(), batch: 0 };
-                lease.add(self.terms, now, ask, self.owner.grant(now, ask));
-                lease.serve_waiters(self.terms, now);
+                lease.add(terms, now, ask, self.owner.grant(now, ask));
+                lease.serve_waiters(terms, now);
             }
             None => {
                 lease.forgive_debt();
@@ -366,17 +392,18 @@ impl State {
 }
 
 /// A key that is forgotten can borrow again, so a debt is dropped only if the table is full.
-fn find_or_add_lease(leases: &mut Table<Lease>, terms: Terms, now: Time, key: u64) -> Option<&mut Lease> {
+fn find_or_add_lease<'a>(
+    leases: &'a mut Table<Lease>,
+    quotas: &Quotas,
+    now: Time,
+    key: u64,
+) -> Option<&'a mut Lease> {
     if !leases.has_room_for(key) {
-        leases.sweep(|_, lease| lease.is_unused(terms, now));
+        leases.sweep(|key, lease| lease.is_unused(quotas.scale_of(key), now));
     }
-    leases.find_or_add(key, |lease| lease.is_unused(terms, now) && !lease.has_debt())
+    leases.find_or_add(key, |key, lease| lease.is_unused(quotas.scale_of(key), now) && !lease.has_debt())
 }
 
-fn terms(config: &Config, members: &Members) -> Terms {
-    Terms {
-        scale: Scale(config.quota),
-        members: members.count(),
-        batch_max: config.batch_max_for(members.count()),
-    }
+fn terms(config: &Config, quota: Quota, members: u32) -> Terms {
+    Terms { scale: Scale(quota), members, batch_max: config.batch_max_for(quota, members) }
 }

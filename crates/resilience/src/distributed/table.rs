@@ -20,13 +20,13 @@ impl<T: Default> Table<T> {
 
     /// Returns the entry of `key`, or `None` if the key is new and the table is full. A new key evicts some
     /// unused entries.
-    pub(super) fn find_or_add(&mut self, key: u64, is_unused: impl Fn(&T) -> bool) -> Option<&mut T> {
+    pub(super) fn find_or_add(&mut self, key: u64, is_unused: impl Fn(u64, &T) -> bool) -> Option<&mut T> {
         self.find_or_add_within(self.capacity, key, is_unused)
     }
 
     /// Like [`find_or_add`](Self::find_or_add) with twice the capacity, so that a full table has room for
     /// another's entries.
-    pub(super) fn find_or_adopt(&mut self, key: u64, is_unused: impl Fn(&T) -> bool) -> Option<&mut T> {
+    pub(super) fn find_or_adopt(&mut self, key: u64, is_unused: impl Fn(u64, &T) -> bool) -> Option<&mut T> {
         self.find_or_add_within(2 * self.capacity, key, is_unused)
     }
 
@@ -37,6 +37,10 @@ impl<T: Default> Table<T> {
     /// The entry of a key that [`find_or_add`](Self::find_or_add) has accepted, and that is still in use.
     pub(super) fn entry(&mut self, key: u64) -> &mut T {
         self.entries.entry(key).or_default()
+    }
+
+    pub(super) fn find(&mut self, key: u64) -> Option<&mut T> {
+        self.entries.get_mut(&key)
     }
 
     pub(super) fn entries(&mut self) -> impl Iterator<Item = &mut T> {
@@ -64,10 +68,10 @@ impl<T: Default> Table<T> {
         &mut self,
         capacity: usize,
         key: u64,
-        is_unused: impl Fn(&T) -> bool,
+        is_unused: impl Fn(u64, &T) -> bool,
     ) -> Option<&mut T> {
         if !self.entries.contains_key(&key) {
-            self.sweep(|_, entry| is_unused(entry));
+            self.sweep(is_unused);
             if self.entries.len() >= capacity {
                 return None;
             }

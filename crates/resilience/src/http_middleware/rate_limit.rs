@@ -130,7 +130,7 @@ impl RateLimitLayer {
     }
 
     /// Sizes the table for `keys` active clients, at 32 bytes each. It no longer shares limits with earlier
-    /// clones.
+    /// clones, and forgets the clients' [own quotas](Self::set_key_quota).
     ///
     /// # Errors
     ///
@@ -194,6 +194,36 @@ impl RateLimitLayer {
         self.change(|limits| limits.policy = Some(Policy::of(limits.limiter.quota())))
     }
 
+    /// Gives a client a quota of its own, such as its tenant's plan, while the layer is in use. Keep a clone of
+    /// the layer for this. [`KeyedLimiter::set_key_quota`] has the details.
+    ///
+    /// `key` is the text or bytes of a [`per_key`](Self::per_key) layer, or the [`IpPrefix::of`] an address. For
+    /// a distributed layer, set the quota on its `DistributedLimiter` instead.
+    ///
+    /// ```
+    /// use quorate_resilience::http_middleware::RateLimitLayer;
+    /// use quorate_resilience::rate_limit::Quota;
+    ///
+    /// let free = Quota::per_second(10, 20)?;
+    /// let layer =
+    ///     RateLimitLayer::per_key(free, |request| request.headers.get("x-tenant").cloned());
+    /// layer.set_key_quota("acme", Quota::per_second(1_000, 2_000)?)?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if as many clients have their own quota as the layer's [capacity](Self::with_capacity).
+    #[doc(alias("plan", "tier", "override"))]
+    pub fn set_key_quota<K: LimiterKey + ?Sized>(&self, key: &K, quota: Quota) -> Result<(), ConfigError> {
+        self.0.limiter.set_key_quota(TokioClock::new().now(), key, quota)
+    }
+
+    /// Returns a client to the layer's quota.
+    pub fn remove_key_quota<K: LimiterKey + ?Sized>(&self, key: &K) {
+        self.0.limiter.remove_key_quota(TokioClock::new().now(), key);
+    }
+
     fn new(quota: Quota, identify: impl Fn(u64, &Parts) -> Option<Client> + Send + Sync + 'static) -> Self {
         Self(Arc::new(Limits {
             limiter: limiter(quota, KEYS).expect("the default capacity is in range"),
@@ -238,7 +268,8 @@ impl Limits {
                 Ok(()) => self.limiter.left_and_refill(now, hash)?,
                 Err(rejected) => (0, rejected.retry_after?),
             };
-            Some(policy.headers(remaining, refill))
+            let own_policy = self.limiter.key_quota(hash).map(Policy::of);
+            Some(own_policy.as_ref().unwrap_or(policy).headers(remaining, refill))
         });
         Verdict { result: checked.map_err(Refusal::Rejected), headers }
     }

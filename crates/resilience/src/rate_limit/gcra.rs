@@ -180,6 +180,12 @@ impl RateLimiter {
         Ok(Reservation { limiter: self, permits, began: now, taken })
     }
 
+    /// The available permits, and the time until one more is available or the burst is full.
+    #[cfg(feature = "http")]
+    pub(super) fn left_and_refill(&self, now: Time) -> (u32, Duration) {
+        self.state.cell.left_and_refill(self.context(now))
+    }
+
     fn take(&self, now: Time, permits: u32, patience: Duration) -> Result<Grant, Rejected> {
         self.state.cell.take(self.context(now), permits, patience)
     }

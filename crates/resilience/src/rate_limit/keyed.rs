@@ -10,6 +10,7 @@ use quorate_core::Time;
 
 use super::cell::{Cell, CellContext};
 use super::key::LimiterKey;
+use super::key_quotas::KeyQuotas;
 use super::quotas::{LatestGrant, OnQuotaChange, Quotas};
 use super::{Quota, RateLimiter};
 use crate::clock::tick::Reading;
@@ -17,6 +18,8 @@ use crate::error::{ConfigError, Rejected, RejectedBy};
 use crate::sync::{AtomicU64, Ordering};
 
 /// A per-key rate limiter with fixed memory. Each key behaves like its own [`RateLimiter`].
+///
+/// All keys have the same quota, unless you [give one its own](Self::set_key_quota).
 ///
 /// ```
 /// use quorate_resilience::rate_limit::{KeyedLimiter, Quota};
@@ -51,6 +54,7 @@ pub struct KeyedLimiter {
     full: KeysFull,
     /// The overflow limiter for [`KeysFull::ShareOne`].
     overflow: RateLimiter,
+    key_quotas: KeyQuotas,
 }
 
 /// How a [`KeyedLimiter`] handles a new key that finds no free slot.
@@ -118,6 +122,7 @@ impl KeyedLimiter {
             sets: (0..sets).map(|_| Set::default()).collect(),
             full: KeysFull::Refuse,
             overflow: RateLimiter::new(quota),
+            key_quotas: KeyQuotas::new(keys),
         })
     }
 
@@ -129,8 +134,12 @@ impl KeyedLimiter {
     /// Those of [`check`](Self::check).
     #[inline]
     pub fn check_now<K: LimiterKey + ?Sized>(&self, key: &K) -> Result<(), Rejected> {
+        let hash = key.hash(self.seed);
+        if let Some(checked) = self.key_quotas.with(hash, RateLimiter::check_now) {
+            return checked;
+        }
         let Reading { now, lag } = self.quotas.read_clock();
-        self.check(now, key).map_err(|rejected| {
+        self.check_default_quota(now, hash, 1).map_err(|rejected| {
             Rejected::new(rejected.reason, rejected.retry_after.map(|wait| wait + Duration::from_nanos(lag)))
         })
     }
@@ -171,7 +180,71 @@ impl KeyedLimiter {
         self
     }
 
-    /// Changes the quota of all keys while the limiter is in use. This scans the whole table.
+    /// Gives `key` a quota of its own, such as its tenant's plan, while the limiter is in use. A further call
+    /// changes that quota.
+    ///
+    /// The key keeps its number of used permits, up to the new burst. So a larger burst is available at once.
+    /// Setting the same quota again changes nothing.
+    ///
+    /// ```
+    /// use quorate_resilience::clock::{Clock, SystemClock};
+    /// use quorate_resilience::rate_limit::{KeyedLimiter, Quota};
+    ///
+    /// let free = Quota::per_second(1, 1)?;
+    /// let pro = Quota::per_second(100, 200)?;
+    /// let limiter = KeyedLimiter::new(free, 10_000, 42)?;
+    ///
+    /// let now = SystemClock.now();
+    /// limiter.set_key_quota(now, "acme", pro)?;
+    /// assert!(limiter.check_n(now, "acme", 200).is_ok());
+    /// assert!(limiter.check_n(now, "other", 200).is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Cost
+    ///
+    /// Such a key takes about 700 bytes outside the table, until you [remove](Self::remove_key_quota) its quota.
+    /// A full table does not affect it. After the first call, each check also takes one of 64 read locks.
+    ///
+    /// # Errors
+    ///
+    /// [`ConfigError`] if as many keys have their own quota as the limiter is sized for.
+    #[doc(alias("plan", "tier", "override"))]
+    pub fn set_key_quota<K: LimiterKey + ?Sized>(
+        &self,
+        now: Time,
+        key: &K,
+        quota: Quota,
+    ) -> Result<(), ConfigError> {
+        let hash = key.hash(self.seed);
+        if self.key_quotas.with(hash, RateLimiter::quota) == Some(quota) {
+            return Ok(());
+        }
+        self.key_quotas.set(hash, |before| {
+            let used = before.map_or_else(|| self.used_in_table(now, hash), |before| used_of(before, now));
+            let limiter = RateLimiter::new(quota);
+            limiter.check_n(now, used.min(quota.burst())).expect("a new limiter has its whole burst");
+            limiter
+        })
+    }
+
+    /// Returns `key` to the limiter's [quota](Self::quota). It keeps its number of used permits, up to that
+    /// burst, if the table has a slot for it.
+    pub fn remove_key_quota<K: LimiterKey + ?Sized>(&self, now: Time, key: &K) {
+        let hash = key.hash(self.seed);
+        self.key_quotas.remove(hash, |before| {
+            let used = used_of(before, now).min(self.quota().burst());
+            // The key's slot may still count permits from before it had its own quota.
+            let uncounted = used.saturating_sub(self.used_in_table(now, hash));
+            if uncounted > 0 {
+                // A rejection means that a concurrent change has lowered the burst.
+                let _ = self.check_table(now, hash, uncounted);
+            }
+        });
+    }
+
+    /// Changes the quota of all keys that have none of their own, while the limiter is in use. This scans the
+    /// whole table.
     ///
     /// Active keys keep their remaining permits, up to the new burst. Fully refilled keys get the new burst.
     pub fn change_quota(&self, now: Time, quota: Quota) {
@@ -184,7 +257,7 @@ impl KeyedLimiter {
         self.overflow.change_quota(now, quota);
     }
 
-    /// Returns the per-key quota.
+    /// Returns the quota of each key that has none of its own.
     pub fn quota(&self) -> Quota {
         self.quotas.quota()
     }
@@ -195,23 +268,47 @@ impl KeyedLimiter {
         self.seed
     }
 
-    /// A key's available permits and the time until its next, if it has a slot.
+    /// The key's own quota, if it has one.
+    #[cfg(feature = "http")]
+    pub(crate) fn key_quota(&self, hash: u64) -> Option<Quota> {
+        self.key_quotas.with(hash, RateLimiter::quota)
+    }
+
+    /// A key's available permits and the time until its next, if it has a slot or its own quota.
     #[cfg(feature = "http")]
     pub(crate) fn left_and_refill(&self, now: Time, hash: u64) -> Option<(u32, Duration)> {
+        if let Some(own) = self.key_quotas.with(hash, |limiter| limiter.left_and_refill(now)) {
+            return Some(own);
+        }
         let hash = hash.max(BEING_REASSIGNED + 1);
         let (set, slot) = self.find(self.sets_of(hash), hash)?;
         Some(slot.cell.left_and_refill(self.context(set, now)))
     }
 
     pub(crate) fn check_hash(&self, now: Time, hash: u64, permits: u32) -> Result<(), Rejected> {
+        match self.key_quotas.with(hash, |limiter| limiter.check_n(now, permits)) {
+            Some(checked) => checked,
+            None => self.check_default_quota(now, hash, permits),
+        }
+    }
+
+    #[inline]
+    fn check_default_quota(&self, now: Time, hash: u64, permits: u32) -> Result<(), Rejected> {
+        self.check_table(now, hash, permits).unwrap_or_else(|| self.check_without_slot(now, permits))
+    }
+
+    /// Takes permits from the key's slot. Returns `None` if the key is new and finds no slot.
+    #[inline]
+    fn check_table(&self, now: Time, hash: u64, permits: u32) -> Option<Result<(), Rejected>> {
         let hash = hash.max(BEING_REASSIGNED + 1);
         loop {
             let sets = self.sets_of(hash);
             let Some((set, slot)) = self.find(sets, hash) else {
-                match self.insert(sets, hash, now, permits)? {
-                    Inserted::Granted => return Ok(()),
-                    Inserted::Known => continue,
-                    Inserted::Full => return self.check_without_slot(now, permits),
+                match self.insert(sets, hash, now, permits) {
+                    Ok(Inserted::Granted) => return Some(Ok(())),
+                    Ok(Inserted::Known) => continue,
+                    Ok(Inserted::Full) => return None,
+                    Err(rejected) => return Some(Err(rejected)),
                 }
             };
             let context = self.context(set, now);
@@ -222,7 +319,7 @@ impl KeyedLimiter {
             // The slot may have just been reassigned. The new key changes the hash before writing the cell,
             // so rechecking the hash detects that.
             if slot.hash.load(Ordering::Acquire) == hash {
-                return taken;
+                return Some(taken);
             }
             if taken.is_ok() {
                 slot.cell.undo(&self.quotas, permits);
@@ -230,7 +327,7 @@ impl KeyedLimiter {
         }
     }
 
-    /// Returns the number of keys whose burst has not fully refilled. This scans the whole table.
+    /// Returns the number of keys in the table whose burst has not fully refilled. This scans the whole table.
     pub fn keys_in_use(&self, now: Time) -> usize {
         self.sets.iter().map(|set| WAYS - self.count_evictable(set, now)).sum()
     }
@@ -238,6 +335,13 @@ impl KeyedLimiter {
     /// Returns the number of slots in the table.
     pub fn places(&self) -> usize {
         self.sets.len() * WAYS
+    }
+
+    /// The permits that the key's slot counts as used, rounded up.
+    fn used_in_table(&self, now: Time, hash: u64) -> u32 {
+        let hash = hash.max(BEING_REASSIGNED + 1);
+        let Some((set, slot)) = self.find(self.sets_of(hash), hash) else { return 0 };
+        self.quota().burst().saturating_sub(slot.cell.left(self.context(set, now)))
     }
 
     #[cold]
@@ -312,6 +416,11 @@ impl KeyedLimiter {
         slot.hash.store(if taken { hash } else { before }, Ordering::Release);
         taken
     }
+}
+
+/// The used permits, rounded up.
+fn used_of(limiter: &RateLimiter, now: Time) -> u32 {
+    limiter.quota().burst() - limiter.remaining(now)
 }
 
 impl Set {

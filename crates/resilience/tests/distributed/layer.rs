@@ -63,3 +63,31 @@ async fn a_layer_with_another_quota_is_refused() {
     let layer = RateLimitLayer::per_ip(Quota::per_second(2, 2).unwrap(), |peer: &SocketAddr| *peer);
     assert_eq!(layer.distributed(fleet.limiters[0].clone()).unwrap_err().field(), "quota");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_local_and_the_distributed_layer_apply_and_report_the_plan_of_a_client() {
+    let free = Quota::new(1, 60 * SECOND, 1).unwrap();
+    let pro = Quota::new(6, 60 * SECOND, 3).unwrap();
+    let layer = || {
+        RateLimitLayer::per_key(free, |request| request.headers.get("x-user").cloned()).with_quota_headers()
+    };
+    let routes = Router::new().route("/", get(async || ()));
+    let fleet = Fleet::new(free);
+    let local = layer();
+    let apps = [
+        routes.clone().layer(local.clone()),
+        routes.layer(layer().distributed(fleet.limiters[0].clone()).unwrap()),
+    ];
+    local.set_key_quota(KEY, pro).unwrap();
+    for limiter in &fleet.limiters {
+        limiter.set_key_quota(KEY, pro).unwrap();
+    }
+    for app in &apps {
+        for (status, remaining) in [(200, 2), (200, 1), (200, 0), (429, 0)] {
+            let response = send(app, "/", KEY).await;
+            assert_eq!(response.status(), status);
+            assert_eq!(response.headers()["ratelimit"], format!("\"6-per-60s\";r={remaining};t=10"));
+        }
+        assert_eq!(send(app, "/", "bob").await.headers()["ratelimit"], "\"1-per-60s\";r=0;t=60");
+    }
+}

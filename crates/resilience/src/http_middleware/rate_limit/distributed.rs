@@ -11,7 +11,7 @@ use quorate_core::InvalidConfig;
 use tower_layer::Layer;
 use tower_service::Service;
 
-use super::{RateLimitFuture, RateLimitLayer, Refusal, Verdict};
+use super::{Policy, RateLimitFuture, RateLimitLayer, Refusal, Verdict};
 use crate::distributed::{Check, Decision, DistributedLimiter};
 
 impl RateLimitLayer {
@@ -19,7 +19,8 @@ impl RateLimitLayer {
     ///
     /// Clients, exemptions and responses stay as configured. The limiter's
     /// [`keys`](crate::distributed::Config::keys) replaces the layer's capacity, and a new client that finds
-    /// no room gets a 503. In quota headers, the remaining permits are those that this node last learned of.
+    /// no room gets a 503. A client has its own quota only if [the limiter](DistributedLimiter::set_key_quota)
+    /// gives it one. In quota headers, the remaining permits are those that this node last learned of.
     ///
     /// ```
     /// use std::net::SocketAddr;
@@ -64,10 +65,15 @@ pub struct DistributedRateLimitLayer {
 }
 
 impl DistributedRateLimitLayer {
-    fn verdict(&self, decision: Decision) -> Verdict {
-        let headers = self.layer.0.policy.as_ref().and_then(|policy| match decision {
-            Ok(admitted) => Some(policy.headers(admitted.remaining, self.limiter.interval())),
-            Err(rejected) => Some(policy.headers(0, rejected.retry_after?)),
+    fn verdict(&self, hash: u64, decision: Decision) -> Verdict {
+        let headers = self.layer.0.policy.as_ref().and_then(|policy| {
+            let quota = self.limiter.quota_of(hash);
+            let own_policy = (quota != self.limiter.quota()).then(|| Policy::of(quota));
+            let policy = own_policy.as_ref().unwrap_or(policy);
+            match decision {
+                Ok(admitted) => Some(policy.headers(admitted.remaining, quota.per() / quota.permits())),
+                Err(rejected) => Some(policy.headers(0, rejected.retry_after?)),
+            }
         });
         Verdict { result: decision.map(drop).map_err(Refusal::Rejected), headers }
     }
@@ -110,10 +116,11 @@ where
             Ok(None) => Verdict::without_headers(Ok(())),
             Err(refusal) => Verdict::without_headers(Err(refusal)),
             Ok(Some(hash)) => match limiter.begin(hash) {
-                Check::Decided(decision) => self.layer.verdict(decision),
+                Check::Decided(decision) => self.layer.verdict(hash, decision),
                 Check::Waiting(waiter) => {
                     let layer = self.layer.clone();
-                    let verdict = Box::pin(async move { layer.verdict(layer.limiter.finish(waiter).await) });
+                    let verdict =
+                        Box::pin(async move { layer.verdict(hash, layer.limiter.finish(waiter).await) });
                     // The service that `poll_ready` made ready goes with the request.
                     let clone = self.inner.clone();
                     let inner = mem::replace(&mut self.inner, clone);
