@@ -218,7 +218,7 @@ fn trailers_only(error: ClientError) -> Result<Response<ResponseBody>, ClientErr
     Response::builder()
         .header("content-type", "application/grpc")
         .header("grpc-status", if error.is_timeout() { "4" } else { "14" })
-        .header("grpc-message", error.to_string().bytes().map(escape).collect::<String>())
+        .header("grpc-message", format!("{error:#}").bytes().map(escape).collect::<String>())
         .body(ResponseBody::default())
         .map_err(|_| error)
 }

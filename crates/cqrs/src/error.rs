@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_core::internal::with_sources;
 use quorate_core::{HasOutcome, Outcome};
 
 use crate::StreamId;
@@ -13,6 +14,7 @@ type Source = Arc<dyn std::error::Error + Send + Sync>;
 
 /// An error from a store, a projection or an inbox. [`outcome`](Self::outcome) says whether a write took
 /// effect.
+// `r#source` keeps thiserror from returning a cause that the text already gives.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -48,15 +50,15 @@ pub enum Error {
 
     /// A value cannot be written as JSON and read back, such as a float that is NaN, or `Some(None)`.
     /// Nothing was stored.
-    #[error("cannot store a value that does not survive conversion to JSON and back: {source}")]
+    #[error("cannot store a value that does not survive conversion to JSON and back: {}", with_sources(.source.as_ref()))]
     #[non_exhaustive]
     Encode {
         /// The serde error.
-        source: Source,
+        r#source: Source,
     },
 
     /// A stored event does not fit the event type.
-    #[error("cannot decode event {version} of {stream}: {source}")]
+    #[error("cannot decode event {version} of {stream}: {}", with_sources(.source.as_ref()))]
     #[non_exhaustive]
     Decode {
         /// The stream.
@@ -64,7 +66,7 @@ pub enum Error {
         /// The event's number in its stream, from 1.
         version: u64,
         /// The serde or upcast error.
-        source: Source,
+        r#source: Source,
     },
 
     /// Stored data is missing, damaged, or was written by another program or a newer release. Nothing was
@@ -89,7 +91,7 @@ pub enum Error {
     /// A projection did not reach a position in time. The write that it waited for is still stored.
     #[error(
         "timed out waiting for position {position}: the projection is at {reached}{}",
-        .source.as_ref().map(|error| format!(" and is failing: {error}")).unwrap_or_default()
+        .source.as_ref().map(|error| format!(" and is failing: {}", with_sources(error))).unwrap_or_default()
     )]
     #[non_exhaustive]
     Timeout {
@@ -98,7 +100,7 @@ pub enum Error {
         /// The projection's position.
         reached: u64,
         /// The error that holds the projection up, if one is known.
-        source: Option<Source>,
+        r#source: Option<Source>,
     },
 
     /// The projector's task has ended. [`Handle::stopped`](crate::Handle::stopped) gives the reason.
@@ -109,11 +111,11 @@ pub enum Error {
     Stopped,
 
     /// A handler of the application failed. Its transaction was rolled back.
-    #[error("the handler failed, and nothing was changed: {source}")]
+    #[error("the handler failed, and nothing was changed: {}", with_sources(.source.as_ref()))]
     #[non_exhaustive]
     Handler {
         /// The handler's error.
-        source: Source,
+        r#source: Source,
     },
 
     /// The disk or quota is full. Reads still work, and writes work again once there is space.
@@ -125,13 +127,13 @@ pub enum Error {
     },
 
     /// The disk, database, server or broker failed or did not answer in time.
-    #[error("storage failed (outcome: {outcome}): {source}")]
+    #[error("storage failed (outcome: {outcome}): {}", with_sources(.source.as_ref()))]
     #[non_exhaustive]
     Storage {
         /// Whether the write may have taken effect.
         outcome: Outcome,
         /// The backend's error.
-        source: Source,
+        r#source: Source,
     },
 
     /// The store was [closed](crate::EventStore::close). Nothing was changed.

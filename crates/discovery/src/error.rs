@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use quorate_core::Outcome;
+use quorate_core::internal::with_sources;
 
 /// Why a discovery call failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -24,8 +25,8 @@ pub enum Error {
     #[error("refused by the discovery source: {0}")]
     Refused(String),
     /// The source did not answer, or gave no usable answer. A write may still take effect.
-    #[error("discovery source unavailable: {0}")]
-    Unavailable(#[source] Arc<dyn std::error::Error + Send + Sync>),
+    #[error("discovery source unavailable: {}", with_sources(.0.as_ref()))]
+    Unavailable(Arc<dyn std::error::Error + Send + Sync>),
 }
 
 impl Error {

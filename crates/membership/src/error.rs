@@ -32,7 +32,7 @@ pub enum Error {
     },
     /// The transport is shut down, or already runs a `Membership`.
     #[error("membership not started: {0}")]
-    Register(#[source] RegisterError),
+    Register(RegisterError),
     /// No seed has answered yet. The node keeps trying.
     #[error("not joined after {timeout:?}, still trying{}", list(seeds))]
     #[non_exhaustive]
@@ -55,7 +55,6 @@ pub enum Error {
         /// The address that was tried.
         address: String,
         /// Why it failed.
-        #[source]
         cause: SeedError,
     },
     /// The node is this one, or is neither a member nor remembered as failed.
@@ -103,7 +102,7 @@ pub enum SeedError {
     Dial(Arc<AddressError>),
     /// The seed was reached, but the request failed, as it does if the seed runs no `Membership`.
     #[error("membership request failed: {0}")]
-    Call(#[source] CallError),
+    Call(CallError),
     /// The response was invalid.
     #[error(transparent)]
     Response(DecodeError),

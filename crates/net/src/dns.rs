@@ -74,7 +74,7 @@ type Records<T> = io::Result<(Vec<T>, Duration)>;
 /// The system DNS configuration could not be read.
 #[derive(Debug, Error)]
 #[error("cannot read the system DNS configuration: {0}; fix it or use `DnsResolver::with_servers`")]
-pub struct DnsError(#[source] io::Error);
+pub struct DnsError(io::Error);
 
 impl DnsError {
     /// Always [`Outcome::NotDone`].

@@ -8,6 +8,7 @@ use quorate_transport::{Status, StatusCode};
 use thiserror::Error;
 
 /// An error from starting an endpoint. Nothing is left running.
+// `r#source` keeps thiserror from returning a cause that the text already gives.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -28,7 +29,7 @@ pub enum StartError {
         /// The address.
         address: String,
         /// The underlying error.
-        source: io::Error,
+        r#source: io::Error,
     },
     /// The listening address or a peer's address is not a loopback address, and the endpoint has no secret
     /// or certificates. See [`Tcp`](crate::Tcp#loopback-only).
@@ -57,7 +58,7 @@ pub enum StartError {
         /// The rejected address.
         address: String,
         /// What is wrong with it.
-        source: io::Error,
+        r#source: io::Error,
     },
     /// The advertised address is malformed or a wildcard.
     #[error("invalid advertised address {address:?}: {source}")]
@@ -66,7 +67,7 @@ pub enum StartError {
         /// The rejected address.
         address: String,
         /// What is wrong with it.
-        source: io::Error,
+        r#source: io::Error,
     },
 }
 

@@ -234,11 +234,11 @@ impl Hello {
 /// Why a handshake failed.
 #[derive(Debug, Error)]
 pub(crate) enum HandshakeError {
-    #[error("{0}")]
+    #[error(transparent)]
     Io(#[from] io::Error),
-    #[error("{0}")]
+    #[error(transparent)]
     Violation(#[from] Violation),
-    #[error("{0}")]
+    #[error(transparent)]
     Refused(#[from] Refusal),
 }
 

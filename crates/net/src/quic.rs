@@ -97,6 +97,7 @@ impl Default for QuicConfig {
 }
 
 /// An error from [`Quic::bind`].
+// `r#source` keeps thiserror from returning a cause that the text already gives.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum QuicError {
@@ -116,7 +117,7 @@ pub enum QuicError {
         /// The address.
         address: String,
         /// The underlying error.
-        source: io::Error,
+        r#source: io::Error,
     },
 }
 

@@ -61,6 +61,7 @@ impl Default for UnixConfig {
 }
 
 /// An error from [`Unix::bind`]. The lock file may have been created and a stale socket removed.
+// `r#source` keeps thiserror from returning a cause that the text already gives.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum UnixError {
@@ -105,7 +106,7 @@ pub enum UnixError {
         /// The path.
         path: PathBuf,
         /// The underlying error.
-        source: io::Error,
+        r#source: io::Error,
     },
 }
 

@@ -108,10 +108,19 @@ async fn an_endpoint_makes_an_rpc_to_itself_until_it_shuts_down() {
     use quorate_transport::{Outcome, ProtocolId, Rpc};
 
     const DOUBLE: Rpc<u32, u32> = Rpc::named(ProtocolId::USER);
-    let endpoint = crate::roads::builder(crate::roads::ONE).bind("127.0.0.1:0").await.unwrap();
+    let endpoint = builder(ONE).bind("127.0.0.1:0").await.unwrap();
     let own = endpoint.local().node;
     let _registration = DOUBLE.serve(&endpoint, async |_, number| Ok(2 * number));
     assert_eq!(DOUBLE.call(&endpoint, own, &21).await, Ok(42));
     endpoint.shutdown().await;
     assert_eq!(DOUBLE.call(&endpoint, own, &21).await.unwrap_err().outcome(), Outcome::NotDone);
+}
+
+#[tokio::test]
+async fn a_start_error_gives_its_cause_once() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let error = builder(ONE).bind(&taken.local_addr().unwrap().to_string()).await.unwrap_err();
+    let quorate_net::StartError::Bind { source, .. } = &error else { panic!("{error}") };
+    assert!(error.to_string().contains(&source.to_string()));
+    assert!(std::error::Error::source(&error).is_none());
 }

@@ -58,10 +58,16 @@ pub enum Error {
     StaleCommand { revision: u64 },
     /// The bytes are truncated, damaged or encode another type.
     #[error("cannot decode: {0}")]
-    Decode(#[from] wire::Error),
+    Decode(wire::Error),
     /// The bytes were written in another format version.
     #[error("cannot decode format version {0}; this release reads versions 1 and 2")]
     FormatVersion(u8),
+}
+
+impl From<wire::Error> for Error {
+    fn from(error: wire::Error) -> Self {
+        Self::Decode(error)
+    }
 }
 
 impl HasOutcome for Error {

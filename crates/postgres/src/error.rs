@@ -5,6 +5,7 @@ use quorate_cqrs as cqrs;
 use quorate_messaging as messaging;
 
 /// Why opening or a commit failed. The errors of the broker and the event store have it as their source.
+// `r#source` keeps thiserror from returning a cause that the text already gives.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -28,7 +29,7 @@ pub enum Error {
         /// The privileges, as `GRANT` names them.
         missing: String,
         /// The server's error.
-        source: Arc<sqlx::Error>,
+        r#source: Arc<sqlx::Error>,
     },
     /// The server could not be reached, did not answer in time, or asked for a retry. A connection that is
     /// lost during a commit leaves the outcome unknown.
@@ -38,11 +39,11 @@ pub enum Error {
         /// Whether the transaction may have committed.
         outcome: Outcome,
         /// The last failure.
-        source: Arc<sqlx::Error>,
+        r#source: Arc<sqlx::Error>,
     },
     /// The server refused the call, and would refuse it again.
     #[error("not done: PostgreSQL refused the call: {0}")]
-    Refused(#[source] Arc<sqlx::Error>),
+    Refused(Arc<sqlx::Error>),
     /// The handle was shut down, or its pool was closed.
     #[error("not done: the handle was shut down or its pool was closed")]
     Closed,

@@ -1,6 +1,7 @@
 // The first definition of a label wins, so an item whose feature is off links to the table of features.
 #![cfg_attr(not(feature = "distributed"), doc = "[`distributed`]: #features")]
 #![cfg_attr(not(feature = "distributed"), doc = "[`DistributedLimiter`]: #features")]
+#![cfg_attr(not(feature = "http"), doc = "[`ClientError`]: #features")]
 #![cfg_attr(not(feature = "http"), doc = "[`ClientLayer`]: #features")]
 #![cfg_attr(not(feature = "http"), doc = "[`http_middleware`]: #features")]
 #![cfg_attr(not(feature = "metrics"), doc = "[`MetricsObserver`]: #features")]
@@ -35,6 +36,7 @@
 //! [`CallError`]: pipeline::CallError
 //! [`circuit_breaker`]: circuit_breaker
 //! [`client_throttle`]: client_throttle
+//! [`ClientError`]: http_middleware::ClientError
 //! [`ClientLayer`]: http_middleware::ClientLayer
 //! [`clock`]: clock
 //! [`coalesce`]: coalesce

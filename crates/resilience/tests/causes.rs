@@ -125,3 +125,20 @@ fn a_box_call_error_keeps_each_cause_of_a_layer() {
     breaker.force_open(clock.now());
     assert_eq!(find::<Rejected>(&*call()).unwrap().reason, RejectedBy::BreakerForced);
 }
+
+#[test]
+fn anyhow_prints_a_rejection_and_a_boxed_cause_once() {
+    let (clock, breaker) = (clock(), Arc::new(Breaker::new(BreakerConfig::default()).unwrap()));
+    breaker.force_open(clock.now());
+    let policy = pipeline(&clock, Stages::new().breaker(breaker));
+    let rejected = || policy.call_blocking(|_| Ok::<_, io::Error>(()), |_| {}).unwrap_err();
+    let expected = ["call rejected by breaker".to_owned(), rejected().rejected().unwrap().to_string()];
+    assert_eq!(chain(rejected()), expected);
+    assert_eq!(chain(BoxCallError::from(rejected())), expected);
+    assert_eq!(chain(failed(rejected())), expected);
+    assert_eq!(format!("{:#}", rejected()), expected.join(": "));
+
+    let boxed = || BoxCallError::from(failed(Query::Io(disk_full())));
+    assert_eq!(chain(boxed()), ["the call failed", "query failed", "disk full"]);
+    assert_eq!(format!("{:#}", boxed()), "the call failed: query failed");
+}

@@ -19,7 +19,7 @@ fn failure_message(stages: Stages) -> String {
     let clock = ManualClock::new();
     let pipeline = Pipeline::new("users", clock.clone(), stages).expect("valid stages").with_seed(1);
     let result = pipeline.call_blocking(|_| Err::<(), _>("connection reset"), |delay| clock.advance(delay));
-    result.expect_err("the operation fails").to_string()
+    format!("{:#}", result.expect_err("the operation fails"))
 }
 
 #[test]

@@ -22,6 +22,7 @@ use crate::internal::shared::write_bytes;
 use crate::{Storage, StorageError};
 
 /// Why a backup or restore failed.
+// `r#source` keeps thiserror from returning a cause that the text already gives.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
@@ -32,7 +33,7 @@ pub enum BackupError {
         /// The backup file.
         path: PathBuf,
         /// The cause. Its kind is `InvalidData` for a file that is corrupt, truncated or not a backup.
-        source: io::Error,
+        r#source: io::Error,
     },
     /// The storage failed. After a failed restore, start again with empty storage.
     #[error(transparent)]

@@ -3,6 +3,7 @@
 use std::error::Error as StdError;
 
 use quorate_core::Outcome;
+use quorate_core::internal::with_sources;
 use thiserror::Error;
 
 use crate::error::Refusal;
@@ -30,23 +31,21 @@ pub enum AddressError {
     Unsupported,
     /// The address is malformed, or the transport [may not use it](Refusal::NotLoopback). Retrying does not
     /// help.
-    #[error("invalid address {address:?}: {cause}")]
+    #[error("invalid address {address:?}: {}", with_sources(.cause.as_ref()))]
     #[non_exhaustive]
     Invalid {
         /// The rejected address.
         address: String,
         /// What is wrong with it.
-        #[source]
         cause: Cause,
     },
     /// No node answered at the address. A later attempt may succeed.
-    #[error("cannot reach {address:?}: {cause}")]
+    #[error("cannot reach {address:?}: {}", with_sources(.cause.as_ref()))]
     #[non_exhaustive]
     Unreachable {
         /// The dialled address.
         address: String,
         /// Why the attempt failed.
-        #[source]
         cause: Cause,
     },
     /// The handshake failed. [`Refusal::Itself`] means that the address leads to the local
@@ -57,7 +56,6 @@ pub enum AddressError {
         /// The dialled address.
         address: String,
         /// The reason.
-        #[source]
         refusal: Refusal,
     },
     /// The transport has been shut down.

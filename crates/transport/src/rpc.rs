@@ -238,13 +238,13 @@ impl<Request, Response> fmt::Debug for Rpc<Request, Response> {
 pub enum RpcError {
     /// The request could not be encoded.
     #[error("request not sent: {0}")]
-    Request(#[source] CodecError),
+    Request(CodecError),
     /// The call failed, or the server returned a [`Status`].
     #[error(transparent)]
     Call(#[from] CallError),
     /// The server handled the request, but its response could not be decoded.
     #[error("the request was handled, but its response is unreadable: {0}")]
-    Response(#[source] CodecError),
+    Response(CodecError),
 }
 
 impl RpcError {

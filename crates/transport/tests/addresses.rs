@@ -63,3 +63,14 @@ async fn a_failed_dial_says_why() {
     network.crash(ONE);
     assert!(matches!(one.dial("memory:2").await, Err(AddressError::Closed)));
 }
+
+#[test]
+fn the_text_of_an_address_error_has_all_causes_and_its_source_repeats_none() {
+    #[derive(Debug, thiserror::Error)]
+    #[error("the lookup failed")]
+    struct Lookup(#[source] std::io::Error);
+
+    let error = AddressError::unreachable("db1:7000", Lookup(std::io::Error::other("no such host")));
+    assert_eq!(error.to_string(), r#"cannot reach "db1:7000": the lookup failed: no such host"#);
+    assert!(std::error::Error::source(&error).is_none());
+}

@@ -10,6 +10,7 @@ pub(crate) const COMPACTION_FAILED: &str = "compaction cannot read live records,
 const RESTORE: &str = "nothing was changed; rebuild from a replica or, if none is left, from a backup";
 
 /// An error from a log or its sealed files. [`outcome`](Error::outcome) says whether the call took effect.
+// `r#source` keeps thiserror from returning a cause that the text already gives.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -38,7 +39,7 @@ pub enum Error {
         /// The file or directory.
         file: String,
         /// The I/O error.
-        source: io::Error,
+        r#source: io::Error,
     },
 
     /// A write or sync failed, and the log has stopped. Drop it and open it again to see what survived.
@@ -55,7 +56,7 @@ pub enum Error {
         /// The file or directory.
         file: String,
         /// The I/O error.
-        source: io::Error,
+        r#source: io::Error,
     },
 
     /// A file of the open log was deleted or replaced, or cannot be examined. The log has stopped, because
@@ -67,7 +68,7 @@ pub enum Error {
     #[non_exhaustive]
     Deleted {
         /// The file and what was found.
-        source: io::Error,
+        r#source: io::Error,
     },
 
     /// The log stopped after an earlier [`Error::Write`], [`Error::Deleted`] or failed sync of a sealed file.
@@ -280,7 +281,7 @@ pub enum Error {
         /// Whether the file may have changed.
         outcome: Outcome,
         /// The I/O error.
-        source: io::Error,
+        r#source: io::Error,
     },
 }
 

@@ -285,7 +285,7 @@ async fn a_path_without_a_leading_slash_is_refused() {
             assert_eq!(client.get(uri).await.unwrap_err().outcome(), Outcome::NotDone, "{uri}");
         }
         let request = http::Request::post("orders").body(String::new()).unwrap();
-        assert!(client.send(request).await.unwrap_err().to_string().contains("must start with `/`"));
+        assert!(format!("{:#}", client.send(request).await.unwrap_err()).contains("must start with `/`"));
     }
     assert_eq!(count.get(), 0);
 }

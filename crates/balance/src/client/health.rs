@@ -49,7 +49,7 @@ impl HealthCheck {
         let result = self.ask(&endpoint, &transport, is_http2).await;
         suspect.1.take_if(|_| result.is_ok());
         result.unwrap_or_else(|error| {
-            tracing::debug!(?endpoint, %error, "a health check got no response");
+            tracing::debug!(?endpoint, error = %format_args!("{error:#}"), "a health check got no response");
             false
         })
     }

@@ -135,7 +135,7 @@ impl Call<'_> {
             return Failed { result: Err(error), failure };
         }
         let mut pick = attempt.pick;
-        tracing::debug!(backend = pick.name(), %error, "an attempt failed");
+        tracing::debug!(backend = pick.name(), error = %format_args!("{error:#}"), "an attempt failed");
         let was_pool_replaced = was_sent && !pick.reconnect(&attempt.transport);
         if was_pool_replaced && !failure.is_timeout() {
             // The connections of one pool often break together, as after a restart. That is one failure.

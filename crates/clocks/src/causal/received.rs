@@ -37,11 +37,7 @@ impl<M> fmt::Display for Refused<M> {
     }
 }
 
-impl<M> core::error::Error for Refused<M> {
-    fn source(&self) -> Option<&(dyn core::error::Error + 'static)> {
-        Some(&self.error)
-    }
-}
+impl<M> core::error::Error for Refused<M> {}
 
 impl<M> From<Refused<M>> for Error {
     fn from(refused: Refused<M>) -> Self {

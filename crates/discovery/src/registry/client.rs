@@ -234,7 +234,6 @@ pub(super) async fn call<F: Future<Output = Result<Bytes, CallError>>>(
 )]
 struct Unanswered {
     to: NodeId,
-    #[source]
     cause: CallError,
 }
 

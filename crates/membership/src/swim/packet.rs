@@ -91,7 +91,13 @@ pub enum DecodeError {
     Version(u8),
     /// The packet is truncated or has an invalid field.
     #[error("malformed membership packet: {0}")]
-    Malformed(#[from] wire::Error),
+    Malformed(wire::Error),
+}
+
+impl From<wire::Error> for DecodeError {
+    fn from(error: wire::Error) -> Self {
+        Self::Malformed(error)
+    }
 }
 
 type Reader<'a> = wire::Reader<&'a [u8], DecodeError>;

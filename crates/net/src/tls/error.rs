@@ -11,6 +11,7 @@ use thiserror::Error;
 
 /// An error in the certificates, key, secret or node names of a [`Tls`](crate::tls::Tls). Previously loaded
 /// material stays in use.
+// `r#source` keeps thiserror from returning a cause that the text already gives.
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum TlsError {
@@ -20,7 +21,7 @@ pub enum TlsError {
         /// The file.
         path: PathBuf,
         /// The underlying error.
-        source: io::Error,
+        r#source: io::Error,
     },
     /// An input is not valid PEM.
     #[error("invalid PEM in the {part}: {reason}")]
@@ -38,7 +39,7 @@ pub enum TlsError {
     },
     /// The key does not match the certificate, or an input is malformed or unsupported.
     #[error("cannot use the TLS certificates or key: {0}; check their formats and that the key matches")]
-    Unusable(#[from] rustls::Error),
+    Unusable(rustls::Error),
     /// [`NodeNames`](crate::tls::NodeNames) returned no DNS name, IP address or SPIFFE ID. Connecting to that node
     /// fails with [`Mistrust::WrongName`].
     #[error("invalid TLS name {name:?} for node {node}; `NodeNames` must return a DNS name or IP address")]
@@ -95,6 +96,12 @@ pub enum TlsError {
         /// The name.
         name: String,
     },
+}
+
+impl From<rustls::Error> for TlsError {
+    fn from(error: rustls::Error) -> Self {
+        Self::Unusable(error)
+    }
 }
 
 impl TlsError {

@@ -12,7 +12,13 @@ pub enum StartError {
     Config(#[from] InvalidConfig),
     /// The transport has shut down, or already has its `Limiters`.
     #[error("cannot start the rate limiters; a running transport can have one `Limiters`: {0}")]
-    Register(#[from] RegisterError),
+    Register(RegisterError),
+}
+
+impl From<RegisterError> for StartError {
+    fn from(error: RegisterError) -> Self {
+        Self::Register(error)
+    }
 }
 
 impl StartError {

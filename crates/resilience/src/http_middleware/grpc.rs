@@ -47,7 +47,7 @@ impl From<CallError<Status>> for Status {
             }
             CallErrorKind::Rejected { .. } | CallErrorKind::BadAnswer => Code::Unavailable,
         };
-        let mut status = Self::new(code, error.to_string());
+        let mut status = Self::new(code, format!("{error:#}"));
         status.set_source(Arc::new(error.boxed()));
         status
     }

@@ -44,7 +44,7 @@ impl ReadinessEndpoint {
     {
         let check = move || -> BoxFuture<_> {
             let result = check();
-            Box::pin(async move { result.await.map(drop).map_err(|error| error.to_string()) })
+            Box::pin(async move { result.await.map(drop).map_err(|error| format!("{error:#}")) })
         };
         self.checks.push((name.into(), Arc::new(check)));
         self

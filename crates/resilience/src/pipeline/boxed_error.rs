@@ -12,8 +12,8 @@ type BoxError = Box<dyn Error + Send + Sync>;
 /// downcast.
 ///
 /// Use it where errors are told apart by walking `source`, as tonic's `Status::from_error` does. Around a
-/// tower layer, add `ServiceBuilder::map_err(BoxCallError::from)`. It dereferences to the `CallError`, and
-/// has the same message.
+/// tower layer, add `ServiceBuilder::map_err(BoxCallError::from)`. It dereferences to the `CallError`. Its
+/// text leaves out the source, and `{error:#}` includes the source.
 ///
 /// | The last attempt | `source` |
 /// |---|---|
@@ -61,7 +61,10 @@ impl Deref for BoxCallError {
 
 impl fmt::Display for BoxCallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+        let CallErrorKind::Failed(error) = self.0.kind() else { return self.0.fmt(f) };
+        f.write_str("the call failed")?;
+        self.0.write_attempts(f)?;
+        if f.alternate() { write!(f, ": {error:#}") } else { Ok(()) }
     }
 }
 

@@ -18,6 +18,8 @@ use crate::timeout::Deadline;
 /// [`kind`](Self::kind) describes the last attempt, [`outcome`](Self::outcome) says whether any attempt may
 /// have taken effect, and [`not_retried`](Self::not_retried) says why retries stopped.
 ///
+/// The reason for a rejection is the error's [`source`](Error::source). Print `{error:#}` to include that reason.
+///
 /// ```
 /// use std::sync::Arc;
 /// use quorate_resilience::clock::ManualClock;
@@ -32,8 +34,8 @@ use crate::timeout::Deadline;
 /// let error = call().unwrap_err();
 /// assert_eq!(error.outcome(), Outcome::NotDone);
 /// assert_eq!(
-///     error.to_string(),
-///     "limiter: rejected before starting: rate limit exceeded; retry after 500ms"
+///     format!("{error:#}"),
+///     "call rejected by limiter: rejected before starting: rate limit exceeded; retry after 500ms"
 /// );
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -264,7 +266,7 @@ impl<T, E> Judge<T, CallError<E>> for ByCallError {
 impl<E: fmt::Display> fmt::Display for CallError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.last.kind {
-            CallErrorKind::Rejected { stage, rejected } => write!(f, "{stage}: {rejected}")?,
+            CallErrorKind::Rejected { stage, .. } => write!(f, "call rejected by {stage}")?,
             CallErrorKind::TimedOut { after } => {
                 write!(f, "timed out after {after:?}; the call may have taken effect")?
             }
@@ -273,6 +275,17 @@ impl<E: fmt::Display> fmt::Display for CallError<E> {
             CallErrorKind::Failed(error) => write!(f, "{error}")?,
             CallErrorKind::BadAnswer => write!(f, "the response was classified as a failure")?,
         }
+        self.write_attempts(f)?;
+        match self.rejected() {
+            Some(rejected) if f.alternate() => write!(f, ": {rejected}"),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl<E: fmt::Display> CallError<E> {
+    /// Writes what happened before the last attempt, and why no other followed.
+    pub(super) fn write_attempts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(earlier) = &self.last.earlier {
             write!(f, "; earlier error: {earlier}")?;
         }
@@ -310,6 +323,9 @@ impl<E: fmt::Debug> fmt::Debug for CallError<E> {
 /// | failed with a boxed error | that error's source, or the error itself if it has none |
 /// | failed with a `std::io::Error` | that error's source |
 /// | failed with another type | its causes as text, from its `{:#}` form (anyhow) or its `Debug` form (hyper, thiserror) |
+///
+/// A boxed error without a source is thus both in the text and the source, so that it can be downcast. A
+/// `BoxCallError` has it only as the source.
 ///
 /// The last row follows from `E` not having to implement `Error`. Convert to a
 /// [`BoxCallError`](crate::pipeline::BoxCallError) to downcast any operation's error and all its causes.

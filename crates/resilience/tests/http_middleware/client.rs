@@ -175,6 +175,16 @@ async fn an_added_circuit_breaker_keeps_the_retries_and_the_time_limit_and_count
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn anyhow_and_the_alternate_form_each_print_a_timeout_once() {
+    let server = service_fn(|_: Request<Body>| std::future::pending::<Result<Response<Body>, Infallible>>());
+    let client = ClientLayer::new().with_body(Body::new).layer(server);
+    let error = client.oneshot(Request::new(Body::empty())).await.unwrap_err();
+    let alternate = format!("{error:#}");
+    assert_eq!(alternate.matches("timed out after 30s").count(), 1, "{alternate}");
+    assert_eq!(format!("{:#}", anyhow::Error::from(error)), alternate);
+}
+
 #[test]
 fn grpc_statuses_are_classified() {
     let judge = |headers| ByStatus.judge(&Ok::<_, ()>(response(200, headers)));

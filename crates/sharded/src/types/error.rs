@@ -92,5 +92,11 @@ pub enum StartError {
     Raft(#[from] quorate_raft::error::StartError),
     /// The transport is closed, or already has a sharded server.
     #[error("cannot serve on the transport: {0}")]
-    Transport(#[from] RegisterError),
+    Transport(RegisterError),
+}
+
+impl From<RegisterError> for StartError {
+    fn from(error: RegisterError) -> Self {
+        Self::Transport(error)
+    }
 }

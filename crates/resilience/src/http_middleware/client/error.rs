@@ -15,6 +15,9 @@ use crate::retry::NoRetry;
 /// [`outcome`](Self::outcome) says whether it may have taken effect, and [`downcast_ref`](Self::downcast_ref)
 /// finds a cause such as a [`Rejected`](crate::error::Rejected), an `io::Error` or the inner client's error.
 ///
+/// The text gives the outcome, and [`source`](Error::source) the cause. For a log, print `{error:#}`, which adds
+/// the root cause.
+///
 /// With the `tonic` feature, tonic reports a timeout as `DEADLINE_EXCEEDED` and other failures as
 /// `UNAVAILABLE`. The `source` of that `Status` is this error.
 #[derive(Debug)]
@@ -103,7 +106,7 @@ impl ClientError {
         if self.0.summary.is_grpc && self.downcast_ref::<tonic::Status>().is_none() {
             let code =
                 if self.is_timeout() { tonic::Code::DeadlineExceeded } else { tonic::Code::Unavailable };
-            let mut status = tonic::Status::new(code, self.to_string());
+            let mut status = tonic::Status::new(code, format!("{self:#}"));
             status.set_source(self.0.cause.clone());
             self.0.status = Some(status);
         }
@@ -117,16 +120,16 @@ impl fmt::Display for ClientError {
             Outcome::NotDone => "request not sent",
             _ => "request failed and may have taken effect",
         })?;
-        // The outer errors of hyper and reqwest name only the step that failed.
-        if let Some(root) =
-            proof::causes(&*self.0.cause).take_while(|cause| !cause.is::<crate::error::NotSent>()).last()
-        {
-            write!(f, ": {root}")?;
-        }
         match self.not_retried() {
-            Some(NoRetry::Attempts) => write!(f, " (attempt {} was the last allowed)", self.attempts()),
-            Some(reason) => write!(f, " (not retried after attempt {}: {reason})", self.attempts()),
-            None => Ok(()),
+            Some(NoRetry::Attempts) => write!(f, " (attempt {} was the last allowed)", self.attempts())?,
+            Some(reason) => write!(f, " (not retried after attempt {}: {reason})", self.attempts())?,
+            None => {}
+        }
+        // The outer errors of hyper and reqwest name only the step that failed.
+        let causes = proof::causes(&*self.0.cause).take_while(|cause| !cause.is::<crate::error::NotSent>());
+        match causes.last() {
+            Some(root) if f.alternate() => write!(f, ": {root}"),
+            _ => Ok(()),
         }
     }
 }
