@@ -67,7 +67,7 @@ pub enum ProposeError {
     NotRunning,
     /// Not committed: the node has no leader, for a reason that needs an operator.
     #[error("not committed: {0}")]
-    Misconfigured(#[source] Misconfiguration),
+    Misconfigured(Misconfiguration),
     /// Not committed: this node is too far behind the leader to apply the command within `proposal_timeout`.
     #[error("not committed: this node is still catching up with the leader; retry later or on another node")]
     CatchingUp,

@@ -14,7 +14,7 @@ pub enum AdminError {
     /// The node has no leader for a reason that needs an operator, or a new member belongs to another
     /// cluster.
     #[error("not done: {0}")]
-    Misconfigured(#[source] Misconfiguration),
+    Misconfigured(Misconfiguration),
     /// The precondition of [`Change::if_version`](crate::types::membership::Change::if_version) failed.
     #[error("not done: the membership has version {actual}, not {expected}; read the member list again")]
     #[non_exhaustive]
