@@ -120,6 +120,7 @@ impl Deployment {
             |config: &mut quorate_sharded::Config| config.replicas = self.replicas.unwrap_or(config.replicas);
         let shards = cluster.sharded_with::<Texts>("shards", set_replicas).await.unwrap();
         let users = cluster.quorum("users", [(USERS, Keyspace::LAST_WRITER)]).await.unwrap();
+        users.found_cluster().await.unwrap();
         Node { cluster, kv, shards, users }
     }
 

@@ -243,6 +243,7 @@ async fn a_backup_through_a_node_that_is_joining_has_all_keys() {
     let mut cluster = stores(3).await;
     cluster.set_round_trip(Duration::from_millis(80));
     cluster.replace_disk(2).await.unwrap();
+    cluster.app(2).found_cluster().await.unwrap();
     let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
     cluster.node(2).back_up(&folders[0]).await.unwrap();
     until_changing(cluster.app(2)).await;

@@ -15,7 +15,6 @@ use quorate::raft::storage::Memory;
 use quorate::raft::{self, Node, Seed};
 use quorate::replication::quorum::{self, Keyspace, MemoryStorage, Store};
 use quorate::transport::{MemoryNetwork, Transport};
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::{Counter, Counters, Deployment, soon};
@@ -122,15 +121,11 @@ async fn concurrent_calls_create_one_cluster() {
     assert_eq!((add(&deployment, 1, "a").await, add(&deployment, 2, "a").await), (1, 2));
 }
 
-/// Starts a node with each kind of service. The task ends once the leaderless store has formed.
-async fn start_each_kind(
-    deployment: &Deployment,
-    number: usize,
-) -> (Cluster, JoinHandle<Result<Store, Error>>) {
+async fn start_each_kind(deployment: &Deployment, number: usize) -> (Cluster, Store) {
     let node = start(deployment, number, &["a"]).await;
     node.sharded::<Counters>("shards").await.unwrap();
-    let clone = node.clone();
-    (node, tokio::spawn(async move { clone.quorum("views", [("views".into(), Keyspace::COUNTER)]).await }))
+    let store = node.quorum("views", [("views".into(), Keyspace::COUNTER)]).await.unwrap();
+    (node, store)
 }
 
 #[tokio::test(start_paused = true)]
@@ -145,10 +140,8 @@ async fn init_finishes_although_nodes_restart_during_it() {
             for (node, _) in &nodes[victims.clone()] {
                 deployment.network.crash(node.node_id());
             }
-            for (node, store) in &mut nodes[victims.clone()] {
+            for (node, _) in &nodes[victims.clone()] {
                 node.shutdown().await;
-                // The store's file must be closed.
-                drop(store.await);
             }
             for number in victims.clone() {
                 nodes[number] = start_each_kind(&deployment, number).await;
@@ -157,8 +150,8 @@ async fn init_finishes_although_nodes_restart_during_it() {
         let client = deployment.client(1);
         let (initialized, ()) = tokio::join!(client.init(MINUTE), restart);
         assert!(initialized.is_ok(), "{victims:?} after {millis} ms: {initialized:?}");
-        for (node, store) in &mut nodes {
-            soon(store).await.unwrap().unwrap();
+        for (node, store) in &nodes {
+            soon(store.ready()).await.unwrap();
             soon(node.ready()).await.unwrap();
         }
         assert_eq!(add(&deployment, 2, "a").await, 1);
@@ -170,17 +163,10 @@ async fn init_finishes_although_nodes_restart_during_it() {
 async fn an_empty_leaderless_node_names_the_peer_that_does_not_answer() {
     let deployment = Deployment::new();
     let node = start(&deployment, 0, &[]).await;
-    let later_health = async {
-        sleep(MINUTE).await;
-        node.health().unwrap_err().to_string()
-    };
-    tokio::select! {
-        biased;
-        started = node.quorum("views", []) => panic!("{started:?}"),
-        reason = later_health => {
-            assert!(reason.contains("memory:host-1 has not answered"), "{reason}");
-        }
-    }
+    node.quorum("views", []).await.unwrap();
+    sleep(MINUTE).await;
+    let reason = node.health().unwrap_err().to_string();
+    assert!(reason.contains("memory:host-1 has not answered"), "{reason}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -270,7 +270,9 @@ async fn a_nodes_endpoint_has_room_for_the_records_of_fifteen_replicas() {
     let directory = tempfile::tempdir().unwrap();
     let node = Cluster::start(alone(directory.path())).await.unwrap();
     let store = node.quorum_with("shop", [("views".into(), Keyspace::COUNTER)], |it| it.set_replicas(15));
-    assert_eq!(soon(store).await.unwrap().view().replicas, 15);
+    let store = store.await.unwrap();
+    soon(store.ready()).await.unwrap();
+    assert_eq!(store.view().replicas, 15);
     node.shutdown().await;
 }
 

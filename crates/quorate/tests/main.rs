@@ -1,6 +1,7 @@
 //! The tests of `Cluster`, linked as one binary. A new test file needs a `mod` line here.
 
 mod agreement;
+mod application;
 mod backups;
 mod config;
 mod embedding;

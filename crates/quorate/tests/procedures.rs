@@ -172,7 +172,9 @@ async fn a_node_with_a_lost_ones_id_takes_its_place_in_all_services() {
     let nodes = deployment.three("kv shards users").await;
     deployment.stop(&nodes[2]).await;
     fs::remove_dir_all(deployment.path(2)).unwrap();
-    deployment.stop(&deployment.try_node(deployment.config(2), "users").await.unwrap()).await;
+    let mistaken = deployment.try_node(deployment.config(2), "users").await.unwrap();
+    soon(mistaken.users.as_ref().unwrap().found_cluster()).await.unwrap();
+    deployment.stop(&mistaken).await;
     let mut config = deployment.config(2);
     config.node = Some(nodes[2].cluster.node_id());
     assert!(deployment.try_node(config.clone(), "users").await.err().unwrap().to_string().contains("erased"));
@@ -255,12 +257,14 @@ async fn a_sharded_service_and_a_leaderless_store_are_restored_and_do_not_start_
         let mut config = deployment.config(number);
         config.may_bootstrap = false;
         let waiting = deployment.start(config.clone()).await;
-        assert!(tokio::time::timeout(MINUTE, waiting.quorum("users", [])).await.is_err());
+        let store = waiting.quorum("users", []).await.unwrap();
+        assert!(tokio::time::timeout(MINUTE, store.ready()).await.is_err());
         deployment.stop(&Node { cluster: waiting, users: None }).await;
         sleep(MINUTE).await;
         config.node = Some(ids[number]);
         let empty = deployment.start(config.clone()).await;
-        assert!(tokio::time::timeout(MINUTE, empty.quorum("users", [])).await.is_err());
+        let store = empty.quorum("users", []).await.unwrap();
+        assert!(tokio::time::timeout(MINUTE, store.ready()).await.is_err());
         deployment.stop(&Node { cluster: empty, users: None }).await;
         let file = config.directory.join("users.quorum.redb");
         fs::remove_file(&file).unwrap();
@@ -413,7 +417,12 @@ async fn a_leaderless_store_does_not_serve_without_its_only_replica() {
     for size in [3, 1] {
         let mut config = deployment.config(2);
         config.size = size;
-        assert!(deployment.try_node(config, "users-with-one-replica").await.is_err());
+        // A node that has to search learns the number of replicas only after its start.
+        let error = match deployment.try_node(config, "users-with-one-replica").await {
+            Ok(node) => soon(node.cluster.ready()).await.unwrap_err(),
+            Err(error) => error,
+        };
+        assert!(error.to_string().contains("had the only replica"), "{error}");
         sleep(MINUTE).await;
     }
 }

@@ -38,8 +38,10 @@ mod host;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod outage;
+mod outlets;
 pub(crate) mod remote;
 pub(crate) mod scan;
+mod search;
 mod server;
 mod session;
 #[cfg(feature = "typed")]
@@ -47,11 +49,11 @@ mod typed;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorate_core::{NodeId, Outcome};
-use quorate_driver::handle::{Events, Observer, Replicated, Stop, Unhealthy, UnsafeToStop, Watch};
+use quorate_driver::handle::{Events, Observer, Replicated, Stop, Task, Unhealthy, UnsafeToStop, Watch};
 use quorate_driver::{Driver, Error as DriverError};
 use quorate_storage::KeyspaceId;
 use quorate_storage::internal::driver::stop_checks::Mailbox;
@@ -72,7 +74,7 @@ pub use self::typed::{Merge, Typed};
 use crate::node::Status;
 use crate::node::fitness::{CLOCK_AHEAD, CLOCK_BEHIND};
 use crate::types::error::Error;
-use crate::types::io::Event;
+use crate::types::io::{Event, Input};
 use crate::types::keyspace::{Keyspace, Manner};
 use crate::types::progress::Progress;
 use crate::types::view::View;
@@ -100,10 +102,12 @@ pub struct Store(pub(crate) Arc<Shared>);
 
 pub(crate) struct Shared {
     pub(crate) node: NodeId,
-    pub(crate) driver: Driver<StoreHost>,
+    /// It is empty while the node searches for its cluster, and for good if the node stops meanwhile.
+    running: Arc<OnceLock<Running>>,
+    /// The search, if the start has not waited for it.
+    search: Option<Task>,
     pub(crate) gate: drain::Gate,
     pub(crate) observer: Observer<Status, Event>,
-    pub(crate) stop_checks: Mailbox,
     /// Why the node may not serve.
     pub(crate) unfit: watch::Receiver<Option<&'static str>>,
     pub(crate) view: watch::Receiver<View>,
@@ -111,7 +115,6 @@ pub(crate) struct Shared {
     pub(crate) times: watch::Receiver<crate::types::staleness::AnswerTimes>,
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) source: quorate_storage::internal::Source,
-    pub(crate) hint_keyspace: KeyspaceId,
     pub(crate) keyspaces: BTreeMap<KeyspaceId, Keyspace>,
     pub(crate) operation_max: Duration,
     /// The greatest replication factor with which a record fits in a message.
@@ -122,13 +125,28 @@ pub(crate) struct Shared {
     pub(crate) encodings: typed::EncodingSettings,
 }
 
+/// The parts of a node that need its cluster's view.
+struct Running {
+    driver: Driver<StoreHost>,
+    stop_checks: Mailbox,
+    hint_keyspace: KeyspaceId,
+}
+
 impl Store {
     async fn command<T>(
         &self,
         command: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> Command,
     ) -> Result<T, StoreError> {
-        let answer = self.0.driver.call(|reply| Request::Command(command(reply))).await;
+        let running = self.running().ok_or(StoreError::NoCluster)?;
+        let answer = running.driver.call(|reply| Request::Command(command(reply))).await;
         Ok(answer.map_err(StoreError::unanswered)??)
+    }
+
+    /// A node that still searches knows no members, so no input concerns it.
+    fn submit(&self, input: Input) {
+        if let Some(running) = self.running() {
+            running.driver.inbox().complete(input);
+        }
     }
 
     fn unhealthy(&self, reason: &'static str) -> Unhealthy {
@@ -162,25 +180,37 @@ impl quorate_driver::Handle for Store {
     }
 
     fn watch(&self) -> Watch<Status> {
-        self.0.driver.watch(self.0.observer.receiver().clone())
+        match self.running() {
+            Some(running) => running.driver.watch(self.0.observer.receiver().clone()),
+            None => self.0.observer.watch(),
+        }
     }
 
     fn events(&self) -> Events<Event> {
-        self.0.driver.events(self.0.observer.events())
+        match self.running() {
+            Some(running) => running.driver.events(self.0.observer.events()),
+            None => self.0.observer.events(),
+        }
     }
 
     fn health(&self) -> Result<(), Unhealthy> {
-        self.0.driver.health()?;
+        self.running_or_why_not()?.driver.health()?;
         let unfit = *self.0.unfit.borrow();
         unfit.map_or(Ok(()), |reason| Err(self.unhealthy(reason)))
     }
 
     async fn shutdown(&self) -> Stop {
-        self.0.driver.handle_shutdown().await
+        match self.end_search().await {
+            Ok(running) => running.driver.handle_shutdown().await,
+            Err(stop) => stop,
+        }
     }
 
     async fn stopped(&self) -> Stop {
-        self.0.driver.handle_stopped().await
+        match self.after_search().await {
+            Ok(running) => running.driver.handle_stopped().await,
+            Err(stop) => stop,
+        }
     }
 }
 
@@ -190,7 +220,8 @@ impl quorate_driver::Handle for Store {
 /// needs a member waits while that has a reservation.
 impl Replicated for Store {
     async fn reserve_stop(&self, time: Duration) -> Result<(), UnsafeToStop> {
-        self.0.stop_checks.reserve_stop(self, time).await
+        let running = self.running_or_why_not().map_err(|why| UnsafeToStop::new(why.to_string()))?;
+        running.stop_checks.reserve_stop(self, time).await
     }
 }
 
@@ -219,6 +250,12 @@ pub enum StoreError {
     /// A [`Client`](crate::client::Client) has not reached a node, or the node has rejected it.
     #[error(transparent)]
     Client(#[from] ClientError),
+    /// The empty node of a `quorate::Cluster` has not found or formed the store within the operation's
+    /// timeout. The operation was not started.
+    #[error(
+        "request not started: the node has not found or formed its cluster yet; its health says what it waits for"
+    )]
+    NoCluster,
 }
 
 impl StoreError {
@@ -227,7 +264,7 @@ impl StoreError {
         match self {
             Self::Failed(error) => error.outcome(),
             Self::Client(error) => error.outcome(),
-            Self::NotRunning | Self::Codec(_) => Outcome::NotDone,
+            Self::NotRunning | Self::NoCluster | Self::Codec(_) => Outcome::NotDone,
             Self::Stopped => Outcome::Unknown,
         }
     }

@@ -18,6 +18,7 @@ pub(crate) enum Cause {
     Disk,
     Clock,
     Restore,
+    AwaitsInit,
 }
 
 impl Cause {
@@ -32,6 +33,7 @@ impl Cause {
             Self::Disk => &["this node's disk", "check the disk"],
             Self::Clock => &["clock"],
             Self::Restore => &["restore"],
+            Self::AwaitsInit => &["`quorate-admin init`"],
         }
     }
 }

@@ -48,8 +48,6 @@ pub(crate) struct Environment {
     pub(crate) is_idle: Arc<AtomicBool>,
     /// How long the nodes that start from now on take to load a snapshot.
     pub(crate) snapshot_load_time: Rc<Cell<Duration>>,
-    /// While it is `Some`, it collects each node before its application starts.
-    pub(crate) starting: Rc<RefCell<Option<Vec<Cluster>>>>,
 }
 
 /// The application on one node.
@@ -79,9 +77,6 @@ impl Environment {
     async fn start(&self, node: &Cluster, release: Release) -> Result<App> {
         // The address of node 0 is `memory:1`.
         let number = node.address().unwrap().trim_start_matches("memory:").parse::<usize>()? - 1;
-        if let Some(starting) = &mut *self.starting.borrow_mut() {
-            starting.push(node.clone());
-        }
         let started = Instant::now();
         let floors = self.load.floors();
         let disk = DiskStall::default();
@@ -131,8 +126,9 @@ impl World {
             backups: backups.path().to_owned(),
             is_idle: Arc::default(),
             snapshot_load_time: Rc::default(),
-            starting: Rc::default(),
         };
+        // The first backup and the first writes can come before the start has returned.
+        let restores = Restores::watch(environment.backups.clone(), load.clone(), seed);
         let cluster =
             TestCluster::start_with(nodes, configure, environment.application(Release::Old)).await?;
         // Without any latency, no call would be in flight when something happens.
@@ -143,7 +139,6 @@ impl World {
         }
         let rng = Rng::from_seed(seed).fork();
         let watch = JoinSet::from_iter([backups::watch(environment.backups.clone(), load.clone())]);
-        let restores = Restores::watch(environment.backups.clone(), load.clone(), seed);
         let world = Self {
             cluster,
             load,

@@ -75,6 +75,8 @@ impl Services {
 
     async fn start_leaderless(&self) -> Result<Store> {
         let store = self.cluster.quorum("users", data_types::keyspaces()).await?;
+        // The node is ready without a service that is being added.
+        store.ready().await?;
         self.cluster.ready().await?;
         Ok(store)
     }

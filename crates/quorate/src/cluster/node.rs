@@ -36,7 +36,8 @@ use super::{Config, Error, Event, Status, calls, listening, signals};
 ///
 /// # Services
 ///
-/// Each of these methods starts this node's part of a service:
+/// Each of these methods starts this node's part of a service, and returns its handle without waiting for the
+/// other nodes. The handle's calls wait, within their timeout.
 ///
 /// | For | Use |
 /// |---|---|

@@ -111,21 +111,6 @@ impl State {
             kind.naming == Naming::Label && self.entries.values().any(|it| it.admission.layout.kind == kind);
         self.entries.contains_key(name) || runs_under_another_name
     }
-
-    fn health(&self, name: &str, entry: &Entry) -> Result<(), Unhealthy> {
-        let health = match &entry.service {
-            Some(service) => service.health(),
-            // A leaderless store has no handle before it has formed.
-            None => {
-                let obstacle = self.searches.as_ref().and_then(|searches| searches.obstacle(name));
-                Err(Unhealthy::new(obstacle.unwrap_or_else(|| STARTING.to_owned())))
-            }
-        };
-        match health {
-            Err(why) if !why.is_stopped() => Err(Unhealthy::new(entry.explain(&why.to_string()))),
-            health => health,
-        }
-    }
 }
 
 type Companion = Box<dyn Send + Sync>;
@@ -162,6 +147,17 @@ impl Entry {
 
     fn has_formed(&self) -> bool {
         self.is_marked || self.service.as_ref().is_some_and(|it| it.has_formed())
+    }
+
+    fn health(&self) -> Result<(), Unhealthy> {
+        let health = match &self.service {
+            Some(service) => service.health(),
+            None => Err(Unhealthy::new(STARTING)),
+        };
+        match health {
+            Err(why) if !why.is_stopped() => Err(Unhealthy::new(self.explain(&why.to_string()))),
+            health => health,
+        }
     }
 
     /// Adds what the directory knows to the problem of a service that has not formed.
@@ -299,10 +295,8 @@ impl Registry {
 
     pub(super) fn status(&self) -> Status {
         let state = self.lock();
-        let status = |(name, entry): (&String, &Entry)| ServiceStatus {
-            name: name.clone(),
-            health: state.health(name, entry),
-        };
+        let status =
+            |(name, entry): (&String, &Entry)| ServiceStatus { name: name.clone(), health: entry.health() };
         Status { services: state.entries.iter().map(status).collect() }
     }
 
@@ -322,8 +316,7 @@ impl Registry {
         let mut problems = Vec::new();
         let mut has_stopped = false;
         for (name, entry) in &entries {
-            let health = self.lock().health(name, entry);
-            if let Err(why) = health {
+            if let Err(why) = entry.health() {
                 has_stopped |= why.is_stopped();
                 problems.push(format!("{name}: {why}"));
             }
@@ -415,7 +408,7 @@ impl Slot<'_> {
     }
 
     /// Keeps a server or a task as long as the service.
-    #[cfg(any(feature = "discovery", feature = "redb"))]
+    #[cfg(feature = "discovery")]
     pub(super) fn keep(&mut self, companion: impl Send + Sync + 'static) {
         self.companions.push(Box::new(companion));
     }
@@ -460,4 +453,4 @@ const RESERVATION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 const NO_SERVICE: &str = "no service has been started";
 const NO_REQUIRED_SERVICE: &str =
     "no service has been started, except for those that await `init` or are in `removing`";
-const STARTING: &str = "it is starting";
+pub(super) const STARTING: &str = "it is starting";

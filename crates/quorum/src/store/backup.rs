@@ -5,7 +5,7 @@ use std::path::Path;
 use quorate_storage::backup::BackupError;
 use quorate_storage::{KeyspaceId, Tenant};
 
-use super::{Shared, Store};
+use super::Store;
 use crate::node::recovery::is_caught_up;
 
 /// # A backup of one node
@@ -43,6 +43,7 @@ impl Store {
     /// Fails if the file exists or cannot be written, another backup is running, or the node stops.
     #[doc(alias = "snapshot")]
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<(), BackupError> {
+        self.running().ok_or(BackupError::NotRunning)?;
         self.0.source.backup(Tenant::Quorums, self.backed_up_keyspaces(), is_caught_up, path.as_ref()).await
     }
 
@@ -55,7 +56,7 @@ impl Store {
     }
 
     fn backed_up_keyspaces(&self) -> Vec<KeyspaceId> {
-        let Shared { keyspaces, hint_keyspace, .. } = &*self.0;
-        keyspaces.keys().copied().chain([*hint_keyspace]).collect()
+        let hint_keyspace = self.running().map(|running| running.hint_keyspace);
+        self.0.keyspaces.keys().copied().chain(hint_keyspace).collect()
     }
 }

@@ -28,9 +28,10 @@ impl Store {
     #[doc(alias = "graceful shutdown")]
     pub async fn drain(&self) {
         let forgotten_at = self.0.gate.close();
+        let Some(running) = self.running() else { return };
         let has_clients = forgotten_at.is_some_and(|at| at + TRANSIT_MAX > Instant::now());
         // It fails only if the queue is full or the node has stopped.
-        while let Err(quorate_driver::Error::Full { .. }) = self.0.driver.call(Request::Drain).await {
+        while let Err(quorate_driver::Error::Full { .. }) = running.driver.call(Request::Drain).await {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
         if let (Some(forgotten_at), true) = (forgotten_at, has_clients) {

@@ -78,7 +78,8 @@ impl Store {
             return Err(BackupError::NotRunning);
         }
         let failed = |error| unavailable(&key, error);
-        let answer = self.0.driver.call(|reply| Request::Export { key: key.clone(), reply }).await;
+        let running = self.running().ok_or(BackupError::NotRunning)?;
+        let answer = running.driver.call(|reply| Request::Export { key: key.clone(), reply }).await;
         let result = answer.map_err(|error| failed(StoreError::unanswered(error)))?;
         let success = result.map_err(|failure| failed(failure.error.into()))?;
         let Done::Value(Some(record)) = success.done else { return Ok(None) };

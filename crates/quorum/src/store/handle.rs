@@ -117,9 +117,10 @@ impl Store {
         if self.0.gate.is_closed() {
             return Err(StoreError::NotRunning);
         }
+        let (running, within) = self.running_within(within).await?;
         let operation = Operation { key, action, deadline: Time::MAX, session };
         let (reply, answer) = oneshot::channel();
-        self.0.driver.send(Request::Operate { operation, within, reply }).map_err(StoreError::unanswered)?;
+        running.driver.send(Request::Operate { operation, within, reply }).map_err(StoreError::unanswered)?;
         answer.await.map_err(|_| StoreError::Stopped)
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use quorate_clocks::source::TimeSource;
 use quorate_core::{NodeId, Time};
-use quorate_driver::handle::Publisher;
 use quorate_driver::network::Network;
 use quorate_driver::{Context, Host};
 use quorate_storage::StorageError;
@@ -19,13 +18,14 @@ use quorate_storage::internal::driver::stop_checks::StopChecks;
 use quorate_storage::internal::driver::{self, Stop};
 use quorate_storage::internal::keys::NumberMap;
 use quorate_transport::Registration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
 use super::Detector;
 use super::address_book::AddressBook;
 use super::commands::{Command, Commands};
 use super::disk::{self, Disk, Job, SharedHintCounts};
 use super::outage::{NO_QUORUM, Outage};
+use super::outlets::Outlets;
 use crate::node::fitness::{JOINING, NEEDS_OPERATOR};
 use crate::node::{Node, Status};
 use crate::types::error::{Error, OUTDATED, Refusal, remedy_for_mismatch};
@@ -33,7 +33,6 @@ use crate::types::io::{Event, Input, Output};
 use crate::types::message::Epoch;
 use crate::types::operation::{Failure, Operation, OperationId, Success};
 use crate::types::progress::Progress;
-use crate::types::view::View;
 use crate::types::wire::Encoder;
 
 /// A caller's request.
@@ -88,12 +87,7 @@ pub(crate) struct StoreHost {
     hints_timed: Option<Time>,
     #[cfg(feature = "metrics")]
     metrics: super::metrics::Metrics,
-    pub(super) publisher: Publisher<Status, Event>,
-    pub(super) unfit: watch::Sender<Option<&'static str>>,
-    pub(super) view: watch::Sender<View>,
-    pub(super) is_ready: watch::Sender<bool>,
-    pub(super) times: watch::Sender<crate::types::staleness::AnswerTimes>,
-    pub(super) progress: watch::Sender<Progress>,
+    outlets: Outlets,
     published: Milestones,
     /// Whether this turn began with a tick.
     ticked: bool,
@@ -139,8 +133,13 @@ impl StoreHost {
         wall: Box<dyn TimeSource + Send>,
         liveness: Option<Detector>,
         disk: disk::Shared,
+        outlets: Outlets,
     ) -> Self {
         let status = core.status();
+        outlets.progress.send_replace(progress(core, &disk.hints));
+        outlets.view.send_replace(core.view().clone());
+        outlets.unfit.send_replace(core.unfit());
+        outlets.publisher.set_status(status.clone());
         Self {
             network,
             _clients: clients,
@@ -160,14 +159,9 @@ impl StoreHost {
             outage: Outage::default(),
             hints_timed: None,
             published: Milestones::new(&status, false),
-            is_ready: watch::Sender::new(false),
             #[cfg(feature = "metrics")]
             metrics: super::metrics::Metrics::new(status.node),
-            publisher: Publisher::new(status),
-            unfit: watch::Sender::new(core.unfit()),
-            view: watch::Sender::new(core.view().clone()),
-            times: watch::Sender::default(),
-            progress: watch::Sender::new(progress(core, &disk.hints)),
+            outlets,
             disk,
             ticked: false,
             stall: Stall { transferred: 0, since: Time::ZERO, warn_after: STALL },
@@ -217,7 +211,7 @@ impl StoreHost {
     /// Logs a state transfer, or the merge after a restore, that makes no progress. It does so at doubling
     /// intervals.
     fn warn_of_stall(&mut self, now: Time, status: &Status) {
-        let progress = self.progress.borrow();
+        let progress = self.outlets.progress.borrow();
         let is_waiting = !status.lacks.is_empty() || !progress.unmerged.is_empty();
         if !is_waiting || progress.transferred != self.stall.transferred {
             self.stall = Stall { transferred: progress.transferred, since: now, warn_after: STALL };
@@ -250,7 +244,7 @@ impl StoreHost {
         let is_due = |reason: &&str| {
             (NEEDS_OPERATOR.contains(reason) || *reason == JOINING) && now >= Time::ZERO + STALL
         };
-        let reason = self.unfit.borrow().filter(is_due);
+        let reason = self.outlets.unfit.borrow().filter(is_due);
         match reason {
             Some(reason) if Some(reason) != self.logged => {
                 tracing::warn!(target: LOG_TARGET, %node, "{reason}")
@@ -281,21 +275,23 @@ impl StoreHost {
         let is_due = milestones != self.published || ticked;
         if is_due {
             let fault_tolerance = self.stop_checks.mailbox().fault_tolerance();
-            self.progress.send_replace(Progress { fault_tolerance, ..progress(core, &self.disk.hints) });
+            self.outlets
+                .progress
+                .send_replace(Progress { fault_tolerance, ..progress(core, &self.disk.hints) });
         }
         if milestones.epoch.view != self.published.epoch.view {
-            self.view.send_replace(core.view().clone());
+            self.outlets.view.send_replace(core.view().clone());
         }
         if ticked {
             self.warn_of_stall(now, &status);
             self.warn_if_unfit(now, status.node);
             #[cfg(feature = "metrics")]
-            self.metrics.sample(&status, &self.progress.borrow());
+            self.metrics.sample(&status, &self.outlets.progress.borrow());
         }
         if is_due {
             self.published = milestones;
             self.publish_status(core, now, status);
-            self.is_ready.send_replace(milestones.is_ready);
+            self.outlets.is_ready.send_replace(milestones.is_ready);
         }
     }
 
@@ -305,8 +301,10 @@ impl StoreHost {
         let is_failing = self.outage.is_failing(now) && !self.stop_checks.reaches_enough(core);
         let unfit = why_unfit(core, &self.health, &self.outage, now).or(is_failing.then_some(NO_QUORUM));
         // A change of health wakes the watchers too.
-        let has_health_changed = self.unfit.send_replace(unfit) != unfit;
-        self.publisher.update_status(|old| std::mem::replace(old, status) != *old || has_health_changed);
+        let has_health_changed = self.outlets.unfit.send_replace(unfit) != unfit;
+        self.outlets
+            .publisher
+            .update_status(|old| std::mem::replace(old, status) != *old || has_health_changed);
     }
 
     /// Gives the hint queue the time, at which it replays the hints that are due.
@@ -378,7 +376,7 @@ impl Host for StoreHost {
             }
             Output::Event(event) => {
                 self.events.emit(&event, alarm(&event));
-                self.publisher.emit(event);
+                self.outlets.publisher.emit(event);
             }
             output => {
                 // A hint's age counts from now.
@@ -395,14 +393,14 @@ impl Host for StoreHost {
         if let Some(write) = self.name.due(|| self.stop_checks.is_isolated(cx.core())) {
             cx.submit(Job::Write(write));
         }
-        self.stop_checks.tick(cx.core(), cx.now(), self.unfit.borrow().is_none());
+        self.stop_checks.tick(cx.core(), cx.now(), self.outlets.unfit.borrow().is_none());
         self.ticked = true;
         let wall = self.wall.reading();
         cx.handle(Input::Wall(wall));
         // It may send a hello, which must carry the wall clock.
         cx.core_mut().report_working(self.stop_checks.working());
-        if *self.times.borrow() != *cx.core().answer_times() {
-            self.times.send_modify(|published| published.clone_from(cx.core().answer_times()));
+        if *self.outlets.times.borrow() != *cx.core().answer_times() {
+            self.outlets.times.send_modify(|published| published.clone_from(cx.core().answer_times()));
         }
         self.addresses.update(cx.core_mut().addresses());
         let queued = self.disk.hints.get().queued;

@@ -5,6 +5,7 @@ use quorate_driver::handle::Unhealthy;
 use quorate_storage::error::StopReason;
 
 use super::Store;
+use super::search::stop_reason;
 use crate::node::Status;
 use crate::node::fitness::{CLOCK_AHEAD, CLOCK_BEHIND, NEEDS_OPERATOR};
 use crate::types::io::Input;
@@ -36,9 +37,10 @@ impl Store {
     /// Says what to do if the node has stopped, is no member and is not adding itself, or is rejected by its
     /// cluster. A removed node first hands over its records.
     pub async fn ready(&self) -> Result<(), Unhealthy> {
+        let running = self.after_search().await.map_err(Unhealthy::stopped)?;
         let is_final = |unfit: &Option<&str>| unfit.is_none_or(|reason| NEEDS_OPERATOR.contains(&reason));
         match self.0.unfit.clone().wait_for(is_final).await.map(|unfit| *unfit) {
-            Ok(None | Some(CLOCK_AHEAD | CLOCK_BEHIND)) => self.0.driver.health(),
+            Ok(None | Some(CLOCK_AHEAD | CLOCK_BEHIND)) => running.driver.health(),
             Ok(Some(reason)) => Err(self.unhealthy(reason)),
             Err(_) => Err(Unhealthy::stopped("the node has stopped")),
         }
@@ -59,7 +61,10 @@ impl Store {
     ///
     /// Once polled, the node stops even if the future is dropped.
     pub async fn shutdown(&self) -> StopReason {
-        StopReason::of(self.0.driver.shutdown().await)
+        match self.end_search().await {
+            Ok(running) => StopReason::of(running.driver.shutdown().await),
+            Err(stop) => stop_reason(stop),
+        }
     }
 
     /// Waits until the node stops and returns the reason.
@@ -69,10 +74,14 @@ impl Store {
     /// Dropping the future has no effect.
     #[doc(alias = "stopped")]
     pub async fn ended(&self) -> StopReason {
-        StopReason::of(self.0.driver.stopped().await)
+        match self.after_search().await {
+            Ok(running) => StopReason::of(running.driver.stopped().await),
+            Err(stop) => stop_reason(stop),
+        }
     }
 
-    /// Returns a copy of the current membership view. Takes a lock.
+    /// Returns a copy of the current membership view. Takes a lock. It has no members while the empty
+    /// node of a `quorate::Cluster` searches for the store.
     pub fn view(&self) -> View {
         self.0.view.borrow().clone()
     }
@@ -106,7 +115,7 @@ impl Store {
     /// Marks a node as suspected or alive. Operations that need suspected nodes fail immediately.
     /// [`Builder::liveness`](super::Builder::liveness) does this automatically.
     pub fn suspect(&self, node: NodeId, suspected: bool) {
-        self.0.driver.inbox().complete(Input::Suspicion { node, suspected });
+        self.submit(Input::Suspicion { node, suspected });
     }
 
     /// Returns recent replica response times, updated every 100 ms, for estimating stale reads.

@@ -1,5 +1,7 @@
 //! Membership changes and repair, each as one call.
 
+use std::time::Duration;
+
 use quorate_core::NodeId;
 use quorate_driver::Error as DriverError;
 
@@ -152,7 +154,9 @@ impl Store {
     }
 
     async fn run(&self, procedure: Procedure) -> Result<Completed, ProcedureError> {
-        match self.0.driver.call(|reply| Request::Command(Command::Procedure { procedure, reply })).await {
+        let (running, _) =
+            self.running_within(Duration::MAX).await.map_err(|_| ProcedureError::NotRunning)?;
+        match running.driver.call(|reply| Request::Command(Command::Procedure { procedure, reply })).await {
             Ok(result) => result,
             Err(DriverError::Full { .. }) => Err(ProcedureError::Overloaded),
             Err(DriverError::NotRunning) => Err(ProcedureError::NotRunning),
@@ -171,13 +175,13 @@ impl Store {
     /// [`filled`](Self::filled) returns. Keys whose tombstones were purged in between can then return.
     #[doc(alias = "accept data loss")]
     pub fn forsake(&self, node: NodeId) {
-        self.0.driver.inbox().complete(Input::Forsake(node));
+        self.submit(Input::Forsake(node));
     }
 
     /// Submits a view without a procedure, as a node on the previous release can.
     #[cfg(feature = "testing")]
     #[doc(hidden)]
     pub fn submit_view(&self, view: View) {
-        self.0.driver.inbox().complete(Input::View(view));
+        self.submit(Input::View(view));
     }
 }

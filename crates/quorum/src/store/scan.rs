@@ -180,6 +180,7 @@ impl Store {
         level: Level,
         within: Duration,
     ) -> Result<Keys, StoreError> {
+        let (_, within) = self.running_within(within).await?;
         self.command(|reply| Command::List { from, limit, level, within, reply }).await
     }
 }

@@ -293,6 +293,13 @@ impl Builder {
         self.start_boxed().await
     }
 
+    /// Like [`start`](Self::start), but an empty node searches for its cluster after the call has returned, and
+    /// for as long as that takes. An error from then on stops the node. It is only for `quorate::Cluster`.
+    #[doc(hidden)]
+    pub fn start_without_waiting(self) -> BoxFuture<'static, Result<Store, StartError>> {
+        Box::pin(self.recover_and_search_later())
+    }
+
     /// The box makes this crate compile the driver. Otherwise each crate that awaits the start would.
     fn start_boxed(self) -> BoxFuture<'static, Result<Store, StartError>> {
         Box::pin(self.recover_and_start())

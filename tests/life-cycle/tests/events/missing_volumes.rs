@@ -31,26 +31,13 @@ async fn run(world: &mut World) -> Result {
         settings.push(config.clone());
         config.directory.set_extension("empty");
         config.node = Some(id);
+        world.causes.add(node, Cause::AwaitsInit);
     }
 
-    // The application's start waits for the leaderless store, so it must not end.
-    let starting = world.environment.starting.clone();
-    starting.replace(Some(Vec::new()));
-    let check = async {
-        sleep(WAIT).await;
-        let empty = starting.take().unwrap();
-        for node in &empty {
-            check_that_it_waits(node).await?;
-        }
-        Result::Ok(empty)
-    };
-    let empty = tokio::select! {
-        biased;
-        started = world.cluster.start_stopped() => return Err(format!("the empty nodes have ended their start: {started:?}").into()),
-        empty = check => empty?,
-    };
-    for node in empty {
-        node.shutdown().await;
+    world.cluster.start_stopped().await?;
+    sleep(WAIT).await;
+    for node in world.nodes() {
+        check_that_it_waits(world.cluster.node(node)).await?;
     }
 
     for (node, config) in world.nodes().into_iter().zip(settings) {

@@ -3,6 +3,7 @@
 //! The store's own autopilot replaces lost members and follows `size`, so that works in a cluster without a
 //! Raft service too.
 
+mod companions;
 mod file;
 mod member;
 mod presence;
@@ -10,23 +11,22 @@ mod report;
 mod settings;
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use quorate_core::NodeId;
+use quorate_core::{InvalidConfig, NodeId};
+use quorate_driver::init;
 use quorate_operator::layout::LEADERLESS_FILE;
 use quorate_quorum::view::{Member, Zone};
-use quorate_quorum::{Config, Keyspace, KeyspaceId, Seed, Store, admin};
-use quorate_transport::{Registration, Transport};
+use quorate_quorum::{Config, Keyspace, KeyspaceId, Seed, Store};
 
+use self::companions::Companions;
 use self::file::StoreFile;
 use self::member::Leaderless;
 pub use self::settings::QuorumSettings;
 use crate::cluster::admission::Admitted;
 use crate::cluster::config::group_of;
-use crate::cluster::error::BoxError;
 use crate::cluster::kind::{Kind, Layout};
 use crate::cluster::node::blocking;
-use crate::cluster::{Cluster, Error, Handle};
+use crate::cluster::{Cluster, Error};
 
 /// # A leaderless store
 impl Cluster {
@@ -36,9 +36,9 @@ impl Cluster {
     ///
     /// A node keeps the zone with which it joined. `quorate-admin quorum` administers the store.
     ///
-    /// Call it after the other services. Without data it waits until it has found the store or
-    /// [`init`](Self::init) has created it, for at most a day. So call it beside [`run`](Self::run) while you
-    /// add it to a running cluster.
+    /// It does not wait for the other nodes. A node without data then searches until it has found the store
+    /// or [`init`](Self::init) has created it. The handle's calls wait for that within their timeout, and
+    /// [`Store::ready`] waits without one.
     ///
     /// Its file is `NAME.quorum.redb`, and has a
     /// [journal](quorate_storage::RedbOptions::journal).
@@ -108,8 +108,14 @@ impl Cluster {
         let opened = blocking(move || StoreFile::open(path, size > 1)).await?;
         let mut file = opened.map_err(|error| Error::start(format!("the service `{name}`"), error))?;
         let layout = Layout { kind: Kind::QUORUM, group: None };
-        let Admitted { mut slot, may_bootstrap, ban, backup } =
+        let Admitted { slot, may_bootstrap, ban, backup } =
             self.admit(&resources, name, layout, file.has_data()).await?;
+        let is_other_store =
+            |(other, layout): &(String, Layout)| other != name && layout.kind == Kind::QUORUM;
+        if let Some((other, _)) = self.registry.layouts().into_iter().find(is_other_store) {
+            let allowed = format!("no leaderless store beside `{other}`, because a node has only one");
+            return Err(InvalidConfig::new("service", name, allowed).into());
+        }
         let transport = Arc::clone(&resources.transport);
         let mut seed = Seed::new(&self.config.seed, size);
         let is_restored = backup.is_some();
@@ -133,7 +139,6 @@ impl Cluster {
         let damaged = file.damaged();
         let ban = ban.or(damaged.is_some().then_some(DAMAGED));
         seed.may_bootstrap = may_bootstrap;
-        seed.timeout = START_TIMEOUT;
         let retired =
             settings.retired(&file.recovered, &self.config.removing).map_err(|error| slot.failed(error))?;
         let clock = self.config.wall_clock.clone();
@@ -144,66 +149,32 @@ impl Cluster {
         for keyspace in retired {
             builder = builder.retire_keyspace(keyspace);
         }
-        let started = tokio::select! {
-            biased;
-            stop = self.stopped() => return Err(Error::Stopped(stop)),
-            started = builder.start() => started,
-        };
+        let started = builder.start_without_waiting().await;
         let is_unconfirmed = has_data && !is_restored && markers.iter().all(|it| it.service != name);
         let store = started.map_err(|error| match self.config.node {
             Some(_) if is_unconfirmed => slot.failed(format!("{error} ({NOT_ERASED})")),
             _ => slot.failed(error),
         })?;
 
-        let companions = match damaged.filter(|_| store.view().replicas == 1) {
-            Some(damaged) => Err(slot.failed(format!(
-                "{} had the only replica of its keys; restore a backup, or delete it to accept the loss",
-                damaged.display()
-            ))),
-            None => Companions::start(&store, &transport, announcement).map_err(|error| slot.failed(error)),
-        };
-        match companions {
-            Ok(companions) => slot.keep(companions),
-            Err(error) => {
-                store.shutdown().await;
-                return Err(error);
-            }
+        let companions = Companions::start(&store, &transport, announcement, damaged);
+        if let Some(failure) = companions.failure() {
+            store.shutdown().await;
+            return Err(slot.failed(failure));
         }
-        let transport = Arc::downgrade(&transport);
         slot.fill(Arc::new(Leaderless {
             service: name.to_owned(),
             store: store.clone(),
             node: self.node_id(),
             size,
-            transport,
+            searches: init::Services::of(&transport).ok(),
+            transport: Arc::downgrade(&transport),
+            companions,
         }))
         .await?;
         Ok(store)
     }
 }
 
-/// What answers other processes for as long as the store runs.
-struct Companions {
-    _admin: admin::Server,
-    _announcement: Registration,
-}
-
-impl Companions {
-    /// A node that was empty has no `announcement` yet.
-    fn start(
-        store: &Store,
-        transport: &Arc<dyn Transport>,
-        announcement: Option<Registration>,
-    ) -> Result<Self, BoxError> {
-        let announcement = match announcement {
-            Some(announcement) => announcement,
-            None => presence::announce(&**transport)?,
-        };
-        Ok(Self { _admin: admin::Server::start(store, Arc::clone(transport))?, _announcement: announcement })
-    }
-}
-
-const START_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 const DAMAGED: &str =
     "it has set a damaged file of this store aside; restore a backup, or delete that file to accept the loss";
 const NOT_ERASED: &str =

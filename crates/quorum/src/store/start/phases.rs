@@ -1,15 +1,20 @@
 //! Starts a [`Store`]: recovers its storage, finds its cluster and spawns its task.
 
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use quorate_core::{BootId, Checkable, InvalidConfig, Time};
 use quorate_driver::Inbox;
+use quorate_driver::handle::{ShutdownSignal, Task};
 use quorate_driver::init::{Enrolment, Key, Service};
-use quorate_driver::simulation::in_order;
+use quorate_driver::seed::require_dial;
+use quorate_driver::simulation::{DiskStall, in_order};
 use quorate_storage::Recovered;
 use quorate_storage::error::StartError;
-use quorate_storage::internal::driver;
 use quorate_storage::internal::driver::alarms::Events;
+use quorate_storage::internal::{Source, driver};
 use tokio::sync::watch;
 
 use super::storage::{OpenStorage, Recovery};
@@ -20,9 +25,10 @@ use crate::store::address_book::AddressBook;
 use crate::store::drain::Gate;
 use crate::store::formation::{find_cluster, own_address};
 use crate::store::host::{Protocols, StoreHost};
+use crate::store::outlets::Outlets;
 use crate::store::remote::CLIENT_PROTOCOL;
 use crate::store::server::Server;
-use crate::store::{Shared, Store};
+use crate::store::{Running, Shared, Store};
 use crate::types::config::Start;
 use crate::types::io::Input;
 use crate::types::message::Message;
@@ -37,10 +43,76 @@ struct Found {
 }
 
 /// What a node with a seed needs to add itself.
+#[derive(Clone, Copy)]
 struct Join {
     member: Member,
     /// Whether the storage had no view.
     is_new: bool,
+}
+
+/// A node that has read its storage, and does not run yet.
+struct Starting {
+    builder: Builder,
+    recovery: Recovery,
+    enrolment: Option<Enrolment>,
+    join: Join,
+    outlets: Outlets,
+    server: Arc<Server>,
+    /// Where the handle finds the node.
+    running: Arc<OnceLock<Running>>,
+}
+
+impl Starting {
+    /// Only storage without a view needs the other nodes.
+    fn must_search(&self) -> bool {
+        self.join.is_new && self.enrolment.is_some()
+    }
+
+    async fn wait(mut self, shared: Shared) -> Result<Store, StartError> {
+        let store = Store(Arc::new(shared));
+        self.server.serve(&store);
+        let found = self.search().await?;
+        self.finish(found).await?;
+        Ok(store)
+    }
+
+    /// A shutdown ends only the search. The later phases write on another thread, which would keep the storage.
+    async fn search_until(mut self, shutdown: ShutdownSignal) -> Result<(), StartError> {
+        let found = match select(pin!(shutdown.requested()), pin!(self.search())).await {
+            Either::Left(_) => return Ok(()),
+            Either::Right((found, _)) => found?,
+        };
+        self.finish(found).await
+    }
+
+    /// Puts the view with which new storage starts into the configuration, and whether it bootstraps or joins.
+    async fn search(&mut self) -> Result<Found, StartError> {
+        let join = self.join;
+        let Builder { transport, protocol, seed, config, .. } = &mut self.builder;
+        let (true, Some(seed), Some(enrolment)) = (join.is_new, seed, &self.enrolment) else {
+            return Ok(Found { addresses: Addresses::default(), join });
+        };
+        let replicas = config.view.replicas;
+        let cluster = find_cluster(transport, *protocol, seed, enrolment, join.member, replicas).await?;
+        config.view = cluster.view;
+        config.start = cluster.start;
+        Ok(Found { addresses: cluster.addresses, join })
+    }
+
+    async fn finish(self, found: Found) -> Result<(), StartError> {
+        let Self { mut builder, recovery, enrolment, outlets, server, running, .. } = self;
+        builder.check_sizes()?;
+        let core = builder.build_node(recovery.metadata, found)?;
+        let storage = builder.open_storage(recovery.cluster, recovery.used_keyspaces).await?;
+        let driver = driver::builder::<StoreHost>(builder.config.node, builder.config.operations_max);
+        let protocols = builder.register_protocols(driver.inbox(), &server)?;
+        let view = outlets.view.subscribe();
+        running.get_or_init(|| builder.spawn(driver, core, protocols, storage, outlets));
+        if let Some(enrolment) = enrolment {
+            tokio::spawn(report_members(enrolment, view));
+        }
+        Ok(())
+    }
 }
 
 impl Builder {
@@ -53,26 +125,73 @@ impl Builder {
     ///    its storage has changed nothing and receives no message.
     /// 5. The task is spawned last. No error can follow that, so a failed or cancelled start leaves nothing
     ///    running.
-    pub(super) async fn recover_and_start(mut self) -> Result<Store, StartError> {
+    pub(super) async fn recover_and_start(self) -> Result<Store, StartError> {
+        let (shared, starting) = self.prepare().await?;
+        starting.wait(shared).await
+    }
+
+    pub(super) async fn recover_and_search_later(self) -> Result<Store, StartError> {
+        let (mut shared, mut starting) = self.prepare().await?;
+        if !starting.must_search() {
+            return starting.wait(shared).await;
+        }
+        // The caller gets the errors that need no peer.
+        starting.builder.check_sizes()?;
+        require_dial(&*starting.builder.transport)
+            .map_err(|error| StartError::Formation(error.to_string()))?;
+        if let Some(seed) = &mut starting.builder.seed {
+            seed.timeout = Duration::MAX;
+        }
+        let server = Arc::clone(&starting.server);
+        let stall = DiskStall::current();
+        shared.search = Some(Task::spawn(|shutdown| async move {
+            let work = Box::pin(starting.search_until(shutdown));
+            match stall {
+                Some(stall) => stall.scope(work).await,
+                None => work.await,
+            }
+        }));
+        let store = Store(Arc::new(shared));
+        server.serve(&store);
+        Ok(store)
+    }
+
+    /// The phases before the search. Returns the parts of the handle too.
+    async fn prepare(mut self) -> Result<(Shared, Starting), StartError> {
         driver::check_node(&*self.transport, self.config.node)?;
         self.check_seed()?;
-        let Recovery { metadata, cluster, used_keyspaces } = self.recover_storage().await?;
+        let recovery = self.recover_storage().await?;
+        let outlets = Outlets::new(&self.config, recovery.metadata.store);
+        // This comes first, because the cluster's view replaces the configured one.
+        let shared = self.shared(&outlets);
         let enrolment = self.enrolment();
-        // The search replaces the configured view with the cluster's.
-        let replicas_wanted = self.autopilot.map(|_| self.config.view.replicas);
-        let found = self.find_view(&metadata, enrolment.as_ref()).await?;
-        self.check_sizes()?;
-        let core = self.build_node(metadata, found)?;
-        let storage = self.open_storage(cluster, used_keyspaces).await?;
-        let driver = driver::builder::<StoreHost>(self.config.node, self.config.operations_max);
-        let server = Arc::new(Server::default());
-        let protocols = self.register_protocols(driver.inbox(), &server)?;
-        let store = self.spawn(driver, core, protocols, storage, replicas_wanted);
-        server.serve(&store);
-        if let Some(enrolment) = enrolment {
-            tokio::spawn(report_members(enrolment, store.0.view.clone()));
+        let join = self.use_stored_view(&recovery.metadata, enrolment.as_ref())?;
+        let running = Arc::clone(&shared.running);
+        let server = Arc::default();
+        Ok((shared, Starting { builder: self, recovery, enrolment, join, outlets, server, running }))
+    }
+
+    fn shared(&self, outlets: &Outlets) -> Shared {
+        let config = &self.config;
+        Shared {
+            node: config.node,
+            running: Arc::default(),
+            search: None,
+            gate: Gate::default(),
+            observer: outlets.publisher.observer(),
+            unfit: outlets.unfit.subscribe(),
+            view: outlets.view.subscribe(),
+            is_ready: outlets.is_ready.subscribe(),
+            progress: outlets.progress.subscribe(),
+            times: outlets.times.subscribe(),
+            source: Source { local: *self.transport.local(), storage: self.storage.downgrade() },
+            replicas_wanted: self.autopilot.map(|_| config.view.replicas),
+            replicas_max: config.replicas_max(self.transport.body_max()),
+            #[cfg(feature = "typed")]
+            encodings: crate::store::typed::EncodingSettings::new(config, &self.self_describing_merges),
+            keyspaces: config.keyspaces.clone(),
+            operation_max: config.operation_max,
         }
-        Ok(store)
     }
 
     /// Checks the settings before a long wait, and sets how a restored backup starts.
@@ -110,13 +229,12 @@ impl Builder {
         Some(Enrolment::new(&self.transport, service))
     }
 
-    /// Puts the view with which the node starts into the configuration, and whether new storage bootstraps or
-    /// joins.
-    async fn find_view(
+    /// Has a node with a seed start with its stored view, if it has one.
+    fn use_stored_view(
         &mut self,
         metadata: &Recovered,
         enrolment: Option<&Enrolment>,
-    ) -> Result<Found, StartError> {
+    ) -> Result<Join, StartError> {
         let member = self.config.own_member();
         let replicas = self.config.view.replicas;
         let mut stored = recovery::stored_view(metadata);
@@ -126,23 +244,16 @@ impl Builder {
             self.config.start = Start::Found;
         }
         let join = Join { member, is_new: stored.is_none() };
-        let (Some(seed), Some(enrolment)) = (&self.seed, enrolment) else {
+        let Some(enrolment) = enrolment else {
             refuse_unknown_change(&self.config.view, stored.as_ref())?;
-            return Ok(Found { addresses: Addresses::default(), join });
+            return Ok(join);
         };
-        if let Some(view) = &stored {
+        if let Some(view) = stored {
             enrolment.note_data(view.nodes());
+            self.config.view = view;
         }
         enrolment.publish();
-        // Only storage without a view needs the other nodes.
-        if let Some(view) = stored {
-            self.config.view = view;
-            return Ok(Found { addresses: Addresses::default(), join });
-        }
-        let cluster = find_cluster(&self.transport, self.protocol, seed, enrolment, member, replicas).await?;
-        self.config.view = cluster.view;
-        self.config.start = cluster.start;
-        Ok(Found { addresses: cluster.addresses, join })
+        Ok(join)
     }
 
     /// Checks that the largest record fits in a message, also at the replication factor to which the
@@ -195,19 +306,18 @@ impl Builder {
         Ok(Protocols { network, stop_checks, clients })
     }
 
-    /// Spawns the node's task, and returns the handle that follows it.
+    /// Spawns the node's task.
     fn spawn(
         self,
         driver: quorate_driver::Builder<StoreHost>,
         mut core: Node,
         protocols: Protocols,
         storage: OpenStorage,
-        replicas_wanted: Option<u8>,
-    ) -> Store {
-        let config = self.config;
+        outlets: Outlets,
+    ) -> Running {
         let mut addresses = AddressBook::new(Arc::clone(&self.transport), self.protocol, self.seed);
         addresses.update(core.addresses());
-        let events = Events::new(config.node, self.observer);
+        let events = Events::new(self.config.node, self.observer);
         let disk = storage.disk.shared.clone();
         let host = StoreHost::new(
             &core,
@@ -218,31 +328,15 @@ impl Builder {
             self.wall,
             self.liveness,
             disk,
+            outlets,
         );
-        Store(Arc::new(Shared {
-            node: config.node,
-            gate: Gate::default(),
-            observer: host.publisher.observer(),
+        Running {
             stop_checks: host.stop_checks.mailbox().clone(),
-            unfit: host.unfit.subscribe(),
-            view: host.view.subscribe(),
-            is_ready: host.is_ready.subscribe(),
-            progress: host.progress.subscribe(),
-            times: host.times.subscribe(),
-            source: storage.source,
             hint_keyspace: storage.hint_keyspace,
-            replicas_wanted,
-            replicas_max: config.replicas_max(self.transport.body_max()),
-            #[cfg(feature = "typed")]
-            encodings: crate::store::typed::EncodingSettings::new(&config, &self.self_describing_merges),
-            keyspaces: config.keyspaces,
-            operation_max: config.operation_max,
             driver: driver.start(core, host, storage.disk),
-        }))
+        }
     }
-}
 
-impl Builder {
     /// Has a node with a seed add itself to a cluster that lacks it.
     fn join(&self, core: &mut Node, found: &Found) {
         let Some(seed) = &self.seed else { return };

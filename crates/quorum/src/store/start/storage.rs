@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_storage::error::StartError;
 use quorate_storage::internal::driver::cluster_name::ClusterName;
-use quorate_storage::internal::{Source, driver, restored};
+use quorate_storage::internal::{driver, restored};
 use quorate_storage::{KeyspaceId, Recovered, Storage, Tenant};
 
 use super::Builder;
@@ -23,7 +23,6 @@ pub(super) struct Recovery {
 pub(super) struct OpenStorage {
     pub(super) disk: Disk,
     pub(super) cluster: ClusterName,
-    pub(super) source: Source,
     pub(super) hint_keyspace: KeyspaceId,
 }
 
@@ -72,7 +71,6 @@ impl Builder {
         cluster: ClusterName,
         used_keyspaces: BTreeSet<KeyspaceId>,
     ) -> Result<OpenStorage, StartError> {
-        let source = Source { local: *self.transport.local(), storage: self.storage.downgrade() };
         let mut storage = self.storage.clone();
         let config = self.config.clone();
         let blocks = storage.blocks();
@@ -85,7 +83,7 @@ impl Builder {
                 log.import(&mut storage, hint_keyspace)?;
             }
             let queue = HintQueue::open(&mut storage, hint_keyspace, config.hints)?;
-            Ok(OpenStorage { disk: Disk::new(Box::new(storage), queue), cluster, source, hint_keyspace })
+            Ok(OpenStorage { disk: Disk::new(Box::new(storage), queue), cluster, hint_keyspace })
         };
         driver::recover(blocks, move || Ok(open())).await?
     }

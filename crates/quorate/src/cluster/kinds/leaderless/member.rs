@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use quorate_core::NodeId;
 use quorate_driver::handle::{Stop, Unhealthy, UnsafeToStop};
+use quorate_driver::init;
 use quorate_operator::report::ReplicaReport;
 use quorate_quorum::procedure::ProcedureError;
 use quorate_quorum::view::Member;
@@ -14,7 +15,9 @@ use quorate_quorum::{Store, View, admin};
 use quorate_transport::Transport;
 use tokio::time::timeout;
 
+use super::companions::Companions;
 use crate::cluster::error::BoxError;
+use crate::cluster::registry::STARTING;
 use crate::cluster::service::{History, Service};
 use crate::cluster::stopping::is_running;
 use crate::cluster::{Handle, Replicated};
@@ -25,9 +28,17 @@ pub(super) struct Leaderless {
     pub(super) node: NodeId,
     pub(super) size: usize,
     pub(super) transport: Weak<dyn Transport>,
+    /// What the search for the store waits for.
+    pub(super) searches: Option<init::Services>,
+    pub(super) companions: Companions,
 }
 
 impl Leaderless {
+    /// The store, once the node has found or formed it.
+    fn found(&self) -> Result<&Store, &'static str> {
+        if self.has_formed() { Ok(&self.store) } else { Err(STARTING) }
+    }
+
     /// Whether some keys would lack a quorum without this node, even if all other members are up.
     fn is_needed(&self, view: &View) -> bool {
         view.is_member(self.node)
@@ -67,16 +78,23 @@ fn next_members(view: &View) -> &[Member] {
 #[async_trait]
 impl Service for Leaderless {
     fn has_data(&self) -> bool {
-        self.store.view().is_member(self.node)
+        self.has_formed() && self.store.view().is_member(self.node)
     }
 
-    /// A store starts only once it has formed, or has found its members.
     fn has_formed(&self) -> bool {
-        true
+        self.companions.have_started()
     }
 
     fn health(&self) -> Result<(), Unhealthy> {
-        let why = match self.store.health() {
+        let health = self.store.health();
+        if let Some(failure) = self.companions.failure() {
+            return Err(Unhealthy::stopped(failure));
+        }
+        if !self.has_formed() && !health.as_ref().is_err_and(Unhealthy::is_stopped) {
+            let obstacle = self.searches.as_ref().and_then(|searches| searches.obstacle(&self.service));
+            return Err(Unhealthy::new(obstacle.unwrap_or_else(|| STARTING.to_owned())));
+        }
+        let why = match health {
             Err(why) if !why.is_stopped() => why,
             health => return health,
         };
@@ -92,7 +110,7 @@ impl Service for Leaderless {
     }
 
     async fn report(&self) -> Result<ReplicaReport, BoxError> {
-        Ok(super::report::of(&self.store))
+        Ok(super::report::of(self.found()?))
     }
 
     async fn can_outlast_stop(&self) -> bool {
@@ -132,28 +150,30 @@ impl Service for Leaderless {
     }
 
     async fn shutdown(&self) -> Stop {
-        Handle::shutdown(&self.store).await
+        let stop = Handle::shutdown(&self.store).await;
+        self.companions.failure().map_or(stop, Stop::Failed)
     }
 
     async fn remove_member(&self, node: NodeId) -> Result<(), BoxError> {
+        let store = self.found()?;
         self.check_removal(node).await?;
-        match self.store.remove_node(node).await {
+        match store.remove_node(node).await {
             Ok(_) | Err(ProcedureError::UnknownNode { .. }) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
 
     async fn raise_replicas(&self) -> Result<(), BoxError> {
-        Ok(admin::raise_replicas(&self.store, &self.transport).await?)
+        Ok(admin::raise_replicas(self.found()?, &self.transport).await?)
     }
 
     async fn back_up(&self, file: &Path, _: History) -> Result<(), BoxError> {
-        self.store.backup_whole_store(file).await?;
+        self.found()?.backup_whole_store(file).await?;
         Ok(())
     }
 
     async fn verify(&self) -> Result<(), BoxError> {
-        self.store.verify().await?;
+        self.found()?.verify().await?;
         Ok(())
     }
 }

@@ -118,7 +118,7 @@ impl From<StoreError> for Fault {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Failed(error) => Self::Operation(error),
-            StoreError::NotRunning => Self::NotRunning,
+            StoreError::NotRunning | StoreError::NoCluster => Self::NotRunning,
             error if error.outcome() == Outcome::NotDone => Self::Rejected(error.to_string()),
             _ => Self::Stopped,
         }

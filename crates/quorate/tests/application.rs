@@ -1,0 +1,83 @@
+//! The application as a part of the node: its start, and what makes the node ready.
+#![expect(clippy::unwrap_used, reason = "the helpers of a test")]
+
+use std::time::Duration;
+
+use quorate::cluster::{Cluster, Error, Handle, TestCluster};
+use quorate::core::Outcome;
+use quorate::replication::quorum::error::StoreError;
+use quorate::replication::quorum::{Keyspace, Store};
+use tokio::time::{Instant, sleep};
+
+use crate::fixture::{Counter, Counters, Deployment, soon};
+
+async fn start_store(node: &Cluster) -> Result<Store, Error> {
+    node.quorum("shop", [("views".into(), Keyspace::COUNTER)]).await
+}
+
+async fn lone_empty_node(deployment: &Deployment) -> Cluster {
+    deployment.start(deployment.config(0)).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_service_returns_its_handle_without_the_other_nodes() {
+    let deployment = Deployment::new();
+    let node = lone_empty_node(&deployment).await;
+    let began = Instant::now();
+    let store = start_store(&node).await.unwrap();
+    node.kv("kv").await.unwrap();
+    node.raft("raft", Counter::<true>::default()).await.unwrap();
+    node.state_machine("machine", Counter::<true>::default()).await.unwrap();
+    node.sharded::<Counters>("shards").await.unwrap();
+    assert!(began.elapsed() < SECOND, "{:?}", began.elapsed());
+
+    let error = store.counter("views").unwrap().increment("key", 1).await.unwrap_err();
+    assert_eq!((error.outcome(), error), (Outcome::NotDone, StoreError::NoCluster));
+    assert_eq!(began.elapsed().as_secs(), 5);
+    assert!(node.health().is_err() && store.health().is_err() && store.view().members.is_empty());
+    let second = node.quorum("other", []).await.unwrap_err();
+    assert!(matches!(second, Error::Config(_)) && second.to_string().contains("`shop`"), "{second}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_searches_for_its_store_stops_at_once_and_releases_its_files() {
+    let deployment = Deployment::new();
+    for _ in 0..2 {
+        let node = lone_empty_node(&deployment).await;
+        let store = start_store(&node).await.unwrap();
+        let mut statuses = store.watch();
+        let views = store.counter("views").unwrap();
+        let began = Instant::now();
+        let (call, stopped) = tokio::join!(views.increment("key", 1), node.stop());
+        stopped.unwrap();
+        assert_eq!(call, Err(StoreError::NotRunning));
+        assert!(began.elapsed() < SECOND, "{:?}", began.elapsed());
+        assert!(store.ready().await.unwrap_err().is_stopped());
+        soon(async { while statuses.next().await.is_some() {} }).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_added_leaderless_store_holds_up_only_its_own_calls() {
+    let start_old = async |node: &Cluster| node.kv("kv").await.map(|kv| (kv, None));
+    let start_new =
+        async |node: &Cluster| Ok::<_, Error>((node.kv("kv").await?, Some(start_store(node).await?)));
+    let mut nodes = TestCluster::start_with(3, |it| it.may_bootstrap = false, start_old).await.unwrap();
+    for number in 0..3 {
+        nodes.stop_when_safe(number).await.unwrap();
+        nodes.restart_with(number, start_new).await.unwrap();
+        nodes.ready().await.unwrap();
+        nodes.app(number).0.put("key", "value").await.unwrap();
+    }
+    sleep(3 * SECOND).await;
+
+    let store = nodes.app(0).1.as_ref().unwrap();
+    let views = store.counter("views").unwrap();
+    let (incremented, initialized) = tokio::join!(views.increment("key", 1), nodes.node(1).init(60 * SECOND));
+    assert_eq!(initialized.unwrap().created, ["shop"]);
+    incremented.unwrap();
+    soon(store.ready()).await.unwrap();
+    assert_eq!(views.get("key").await, Ok(1));
+}
+
+const SECOND: Duration = Duration::from_secs(1);
