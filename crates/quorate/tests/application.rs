@@ -3,16 +3,22 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate::cluster::{Cluster, Error, Handle, TestCluster};
 use quorate::core::Outcome;
 use quorate::replication::quorum::error::StoreError;
 use quorate::replication::quorum::{Keyspace, Store};
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::{Counter, Counters, Deployment, soon};
 
 async fn start_store(node: &Cluster) -> Result<Store, Error> {
     node.quorum("shop", [("views".into(), Keyspace::COUNTER)]).await
+}
+
+async fn status(node: &Cluster) -> Value {
+    serde_json::from_str(&node.status_json().await.unwrap()).unwrap()
 }
 
 async fn lone_empty_node(deployment: &Deployment) -> Cluster {
@@ -78,6 +84,44 @@ async fn an_added_leaderless_store_holds_up_only_its_own_calls() {
     incremented.unwrap();
     soon(store.ready()).await.unwrap();
     assert_eq!(views.get("key").await, Ok(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn keys_without_a_quorum_only_degrade_the_cluster() {
+    let mut nodes = TestCluster::start_with(
+        5,
+        |it| it.size = 5,
+        async |node: &Cluster| {
+            node.quorum_with("shop", [("views".into(), Keyspace::COUNTER)], |it| it.set_replicas(3)).await
+        },
+    )
+    .await
+    .unwrap();
+    nodes.crash(3).await;
+    nodes.crash(4).await;
+    let views = Vec::from_iter((0..3).map(|number| nodes.app(number).counter("views").unwrap()));
+    let mut key = 0;
+    while views[0].increment(key.to_string(), 1).await.is_ok() {
+        key += 1;
+    }
+
+    let began = Instant::now();
+    while began.elapsed() < 12 * SECOND {
+        let results = join_all(views.iter().map(|views| views.increment(key.to_string(), 1))).await;
+        assert!(results.iter().all(Result::is_err), "{results:?}");
+        sleep(SECOND / 2).await;
+        for number in 0..3 {
+            assert_eq!(nodes.node(number).health(), Ok(()));
+        }
+    }
+    let status = status(nodes.node(0)).await;
+    assert_eq!(status["state"], "degraded", "{status:#}");
+    assert_eq!(status["findings"][0]["cause"], "no_majority", "{status:#}");
+
+    nodes.crash(2).await;
+    sleep(12 * SECOND).await;
+    let reason = nodes.node(0).health().unwrap_err().to_string();
+    assert!(reason.contains("no quorum"), "{reason}");
 }
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -169,8 +169,8 @@ impl Store {
 /// all other members, and its storage responds within 5 s. Its clock must not be
 /// [too far ahead](Progress::clock_ahead) or [behind](Progress::clock_behind). A majority of the members must
 /// answer it, unless an operation has succeeded within 5 s, or those that answer are enough for the level of
-/// its latest operation. Without a quorum, it also becomes unhealthy once its operations have only failed for
-/// 5 s.
+/// its latest operation. Without a majority of healthy members, it also becomes unhealthy once its operations
+/// have only failed for 5 s. Keys that lack a quorum do not make a node with such a majority unhealthy.
 impl quorate_driver::Handle for Store {
     type Status = Status;
     type Event = Event;

@@ -18,7 +18,7 @@ impl Node {
         // A peer also fails the probe if it is unhealthy or about to stop, and it then still serves as a
         // replica.
         let is_due = self.probe_at <= self.cx.now && !self.peers.is_starting();
-        if is_due && !self.is_majority(|node| !self.cx.unconfirmed.contains(&node)) {
+        if is_due && !self.has_working_majority() {
             self.probe_at = self.cx.now + PROBE_INTERVAL;
             for peer in self.cx.unconfirmed.clone() {
                 self.cx.probe(peer);
@@ -47,6 +47,11 @@ impl Node {
             Level::LocalQuorum => answering > members.count() / 2,
             Level::Quorum | Level::EachQuorum | Level::All => false,
         }
+    }
+
+    /// Whether this node and the peers that have passed the driver's last probe are a majority of the members.
+    pub(crate) fn has_working_majority(&self) -> bool {
+        self.is_majority(|node| !self.cx.unconfirmed.contains(&node))
     }
 
     fn is_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {

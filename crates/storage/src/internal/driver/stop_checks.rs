@@ -129,11 +129,6 @@ impl StopChecks {
         &self.working
     }
 
-    /// Whether the peers that last answered are enough for this node's calls.
-    pub fn reaches_enough(&self, core: &impl Redundancy) -> bool {
-        core.serves_with(&(&self.working | &[self.transport.local().node].into()))
-    }
-
     /// Updates the fault tolerance, for which it asks the peers in turn.
     pub fn tick(&mut self, core: &impl Redundancy, now: Time, is_healthy: bool) {
         while self.calls.try_join_next().is_some() {}
