@@ -22,6 +22,9 @@ pub struct NodeReport {
     /// The errors with which other nodes have stopped, by node. The previous release does not send it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub last_errors: BTreeMap<u64, LastError>,
+    /// Whether each of the application's checks passes, by name. The previous release does not send it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub checks: BTreeMap<String, bool>,
 }
 
 /// Why a node stops. It has no error text, because a decoder's error or a panic can quote users' data.

@@ -63,6 +63,16 @@ pub struct NodeStatus {
     pub disk_used_bytes: Option<u64>,
     pub disk_free_bytes: Option<u64>,
     pub safe_to_stop: Option<bool>,
+    /// The previous release does not send it.
+    #[serde(default)]
+    pub checks: Vec<CheckStatus>,
+}
+
+/// One of the application's checks on one node.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct CheckStatus {
+    pub name: String,
+    pub passes: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -17,6 +17,7 @@ mod node;
 mod kinds;
 mod stopping;
 
+mod checks;
 mod handles;
 
 mod calls;
@@ -52,6 +53,7 @@ mod manifest;
 pub mod manual;
 mod operator;
 mod peers;
+mod readiness;
 mod registry;
 mod restore;
 mod secrets;

@@ -8,7 +8,8 @@ use quorate::cluster::{Cluster, Error, Handle, TestCluster};
 use quorate::core::Outcome;
 use quorate::replication::quorum::error::StoreError;
 use quorate::replication::quorum::{Keyspace, Store};
-use serde_json::Value;
+use serde_json::{Value, json};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::fixture::{Counter, Counters, Deployment, soon};
@@ -122,6 +123,78 @@ async fn keys_without_a_quorum_only_degrade_the_cluster() {
     sleep(12 * SECOND).await;
     let reason = nodes.node(0).health().unwrap_err().to_string();
     assert!(reason.contains("no quorum"), "{reason}");
+}
+
+/// How the application's database answers.
+#[derive(Clone, Copy)]
+enum Database {
+    Up,
+    Down,
+    Silent,
+    Panics,
+}
+
+async fn start_with_database(node: &Cluster) -> Result<watch::Sender<Database>, Error> {
+    let (database, state) = watch::channel(Database::Up);
+    node.add_check("database", SECOND, move || {
+        let state = *state.borrow();
+        async move {
+            match state {
+                Database::Up => Ok(()),
+                Database::Down => Err("refused"),
+                Database::Silent => std::future::pending().await,
+                Database::Panics => panic!("a bug in the check"),
+            }
+        }
+    })?;
+    node.state_machine("counter", Counter::<true>::default()).await?;
+    Ok(database)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_that_fails_hangs_or_panics_makes_only_its_node_unready() {
+    let mut nodes = TestCluster::start(3, start_with_database).await.unwrap();
+    for fault in [Database::Down, Database::Silent, Database::Panics] {
+        nodes.app(0).send_replace(fault);
+        sleep(3 * SECOND).await;
+        let reason = nodes.node(0).health().unwrap_err();
+        assert!(!reason.is_stopped() && reason.to_string().contains("`database`"), "{reason}");
+        assert_eq!(nodes.node(1).health(), Ok(()));
+
+        let status = status(nodes.node(1)).await;
+        assert_eq!(status["state"], "degraded", "{status:#}");
+        assert_eq!(status["findings"][0]["cause"], "check_failing", "{status:#}");
+        assert_eq!(status["nodes"][0]["state"], "not_ready");
+        assert_eq!(status["nodes"][0]["safe_to_stop"], true);
+        assert_eq!(status["nodes"][0]["checks"], json!([{ "name": "database", "passes": false }]));
+        assert_eq!(status["nodes"][1]["checks"], json!([{ "name": "database", "passes": true }]));
+
+        nodes.app(0).send_replace(Database::Up);
+        sleep(2 * SECOND).await;
+        assert_eq!(nodes.node(0).health(), Ok(()));
+    }
+    let database = nodes.app(0).clone();
+    nodes.stop(0).await;
+    assert!(database.is_closed(), "the node has kept the check");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_names_the_interval_and_the_number_of_checks_are_limited() {
+    let deployment = Deployment::new();
+    let node = lone_empty_node(&deployment).await;
+    let add = |name: &str, interval| node.add_check(name, interval, || async { Ok::<_, Error>(()) });
+    add("0", SECOND).unwrap();
+    for (name, interval) in
+        [("0", SECOND), ("", SECOND), ("<b>", SECOND), ("a", Duration::ZERO), ("a", Duration::MAX)]
+    {
+        assert!(matches!(add(name, interval), Err(Error::Config(_))), "{name}, {interval:?}");
+    }
+    for number in 1..64 {
+        add(&number.to_string(), SECOND).unwrap();
+    }
+    assert!(matches!(add("64", SECOND), Err(Error::Config(_))));
+    node.shutdown().await;
+    assert!(matches!(add("late", SECOND), Err(Error::Stopping)));
 }
 
 const SECOND: Duration = Duration::from_secs(1);

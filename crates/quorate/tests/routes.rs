@@ -78,3 +78,32 @@ async fn the_routes_follow_the_services_beside_idle_connections() {
     cluster.shutdown().await;
     assert_eq!(soon(idle.pop().unwrap().read(&mut [0])).await.unwrap_or(0), 0);
 }
+
+#[tokio::test]
+async fn the_routes_name_a_failing_check_without_its_error() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = alone(directory.path());
+    config.http = Some("127.0.0.1:0".to_owned());
+    config.tune = |raft| raft.bootstrap_wait = Duration::ZERO;
+    let cluster = Cluster::start(config).await.unwrap();
+    cluster.add_check("database", Duration::from_secs(60), || async { Err::<(), _>("hunter2") }).unwrap();
+    cluster.add_check("port", Duration::from_secs(60), || async { Ok::<_, String>(()) }).unwrap();
+    cluster.kv("kv").await.unwrap();
+    let mut statuses = cluster.watch();
+    soon(async { while !statuses.next().await.unwrap().services.iter().any(|it| it.health.is_ok()) {} })
+        .await;
+
+    let (code, reason) = ask(&cluster, "GET /ready").await;
+    assert!(code == 503 && reason.contains("`database`") && !reason.contains("`port`"), "{reason}");
+    assert_eq!(ask(&cluster, "GET /live").await.0, 200);
+    let document = ask(&cluster, "GET /status").await.1;
+    assert!(document.contains("check_failing") && !(document + &reason).contains("hunter2"));
+    let metrics = ask(&cluster, "GET /metrics").await.1;
+    for line in [
+        "quorate_cluster_check_passes{check=\"database\"} 0",
+        "quorate_cluster_check_passes{check=\"port\"} 1",
+    ] {
+        assert!(metrics.lines().any(|it| it == line), "{line} is not in {metrics}");
+    }
+    cluster.shutdown().await;
+}

@@ -17,8 +17,9 @@ fn each_documented_metric_has_a_help_text_of_its_type() {
         Vec::from_iter(row.split('|').skip(1).take(2).map(|cell| cell.trim().replace('`', ""))).join(" ")
     };
     let mut documented = BTreeSet::from_iter(rows.map(name_and_type));
-    // The route writes this one itself.
+    // The route writes these itself.
     assert!(documented.remove("quorate_cluster_healthy gauge"));
+    assert!(documented.remove("quorate_cluster_check_passes gauge"));
     let mut described = BTreeSet::new();
     for line in include_str!("../src/telemetry/help.txt").lines() {
         let columns = Vec::from_iter(line.splitn(3, ' '));

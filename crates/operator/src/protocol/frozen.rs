@@ -36,6 +36,7 @@ fn current_report() -> NodeReport {
     let mut report = report();
     report.services[0].command_type = Some([["Add(..)".to_owned()].into()].into());
     report.jobs[0].failed_on = Some(2);
+    report.checks.insert("c".to_owned(), false);
     report.last_errors.insert(3, LastError { service: "s".to_owned(), kind: ErrorKind::StoredState });
     report
 }

@@ -19,13 +19,12 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{interval, sleep, timeout};
 
 use super::Error;
-use super::lifecycle::Lifecycle;
-use super::registry::{Registry, without_stop_reason};
+use super::readiness::Readiness;
+use super::registry::without_stop_reason;
 use super::status::{Board, page};
 
 pub(super) struct Routes {
-    registry: Arc<Registry>,
-    lifecycle: Lifecycle,
+    readiness: Readiness,
     board: Arc<Board>,
     /// A check makes the peers sync their disks, so one runs at a time.
     checking: Mutex<()>,
@@ -37,8 +36,7 @@ static RECORDER: LazyLock<Option<PrometheusHandle>> = LazyLock::new(crate::telem
 impl Routes {
     pub(super) async fn bind(
         address: &str,
-        registry: Arc<Registry>,
-        lifecycle: Lifecycle,
+        readiness: Readiness,
         board: Arc<Board>,
     ) -> Result<(Task, SocketAddr), Error> {
         let failed = |error| Error::start(format!("the routes on `http` ({address})"), error);
@@ -46,17 +44,12 @@ impl Routes {
         let address = listener.local_addr().map_err(failed)?;
         // The services look the recorder up when they start.
         LazyLock::force(&RECORDER);
-        Ok((Self::spawn(listener, registry, lifecycle, board), address))
+        Ok((Self::spawn(listener, readiness, board), address))
     }
 
     /// It is not async, so that the HTTP server is compiled in this crate and not in each that starts a node.
-    fn spawn(
-        listener: TcpListener,
-        registry: Arc<Registry>,
-        lifecycle: Lifecycle,
-        board: Arc<Board>,
-    ) -> Task {
-        let routes = Arc::new(Self { registry, lifecycle, board, checking: Mutex::default() });
+    fn spawn(listener: TcpListener, readiness: Readiness, board: Arc<Board>) -> Task {
+        let routes = Arc::new(Self { readiness, board, checking: Mutex::default() });
         Task::spawn(|shutdown| async move {
             tokio::select! {
                 biased;
@@ -127,7 +120,7 @@ impl Routes {
                 (StatusCode::METHOD_NOT_ALLOWED, "use GET\n".to_owned())
             }
             "/live" => probe_response(self.liveness()),
-            "/ready" => probe_response(self.lifecycle.health().and_then(|()| self.services_health())),
+            "/ready" => probe_response(self.health()),
             "/safe-to-stop" => probe_response(self.safe_to_stop().await),
             "/metrics" => (StatusCode::OK, self.metrics()),
             _ => (
@@ -140,29 +133,37 @@ impl Routes {
     /// Fails only if a service has stopped. A restart does not help a node that is unhealthy for another
     /// reason.
     fn liveness(&self) -> Result<(), Unhealthy> {
-        match self.services_health() {
+        match self.health() {
             Err(why) if why.is_stopped() => Err(why),
             _ => Ok(()),
         }
     }
 
-    fn services_health(&self) -> Result<(), Unhealthy> {
-        self.registry.health().map_err(without_stop_reason)
+    fn health(&self) -> Result<(), Unhealthy> {
+        self.readiness.health().map_err(without_stop_reason)
     }
 
     async fn safe_to_stop(&self) -> Result<(), UnsafeToStop> {
         let _turn = self.checking.lock().await;
-        self.registry.reserve_stop(Duration::ZERO).await
+        self.readiness.registry.reserve_stop(Duration::ZERO).await
     }
 
     fn metrics(&self) -> String {
         let mut text = "# HELP quorate_cluster_healthy Whether this node may serve the service.\n# TYPE quorate_cluster_healthy gauge\n".to_owned();
-        for service in self.registry.status().services {
+        for service in self.readiness.registry.status().services {
             let name = service.name;
             let is_healthy = u8::from(service.health.is_ok());
-            let group = self.registry.group(&name).map(|group| group.to_string()).unwrap_or_default();
+            let group =
+                self.readiness.registry.group(&name).map(|group| group.to_string()).unwrap_or_default();
             text +=
                 &format!("quorate_cluster_healthy{{service=\"{name}\",group=\"{group}\"}} {is_healthy}\n");
+        }
+        let checks = self.readiness.checks.results();
+        if !checks.is_empty() {
+            text += "# HELP quorate_cluster_check_passes Whether the application's check passes on this node.\n# TYPE quorate_cluster_check_passes gauge\n";
+        }
+        for (name, passes) in checks {
+            text += &format!("quorate_cluster_check_passes{{check=\"{name}\"}} {}\n", u8::from(passes));
         }
         text + &RECORDER.as_ref().map(|recorder| recorder.render()).unwrap_or_default()
     }

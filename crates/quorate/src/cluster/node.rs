@@ -19,6 +19,7 @@ use super::directory::Directory;
 use super::error::BoxError;
 use super::handles::Handles;
 use super::lifecycle::Lifecycle;
+use super::readiness::Readiness;
 use super::registry::Registry;
 use super::status::{Board, Reporter};
 use super::supervisor::{POLL_INTERVAL, Supervisor};
@@ -26,7 +27,8 @@ use super::{Config, Error, Event, Status, calls, listening, signals};
 
 /// This process's node of a cluster, with its services. The [manual](crate::cluster) has an example.
 ///
-/// It is healthy while all its services are and it is not stopping, and may stop if all of them may.
+/// It is [healthy](crate::cluster#readiness) while its services are, its checks pass and it is not stopping.
+/// It may stop if all its services may.
 /// A node with data skips a new service that awaits [`init`](Self::init), and those in [`Config::removing`].
 /// If one of them stops, it stops the others.
 ///
@@ -59,6 +61,7 @@ pub struct Cluster {
     pub(super) handles: Arc<Handles>,
     pub(super) own_handlers: quorate_transport::backend::Registry,
     pub(super) lifecycle: Lifecycle,
+    pub(super) readiness: Readiness,
     pub(super) board: Arc<Board>,
     pub(super) signals: Arc<signals::Listener>,
     /// The task owns them, so that a stop releases them.
@@ -78,8 +81,7 @@ pub(super) struct Resources {
 
 /// The parts of a node that need no transport.
 struct Front {
-    registry: Arc<Registry>,
-    lifecycle: Lifecycle,
+    readiness: Readiness,
     board: Arc<Board>,
     http: Option<(Task, std::net::SocketAddr)>,
 }
@@ -87,25 +89,22 @@ struct Front {
 impl Front {
     /// Binds the HTTP routes, if there are any.
     async fn bind(config: &Config) -> Result<Self, Error> {
-        let registry = Arc::new(Registry::new(config));
-        let lifecycle = Lifecycle::new(config);
+        let readiness = Readiness {
+            registry: Arc::new(Registry::new(config)),
+            lifecycle: Lifecycle::new(config),
+            checks: Arc::default(),
+        };
         let board = Arc::new(Board::default());
         #[cfg(feature = "cluster-http")]
         let http = match &config.http {
-            Some(address) => Some(
-                super::http::Routes::bind(
-                    address,
-                    Arc::clone(&registry),
-                    lifecycle.clone(),
-                    Arc::clone(&board),
-                )
-                .await?,
-            ),
+            Some(address) => {
+                Some(super::http::Routes::bind(address, readiness.clone(), Arc::clone(&board)).await?)
+            }
             None => None,
         };
         #[cfg(not(feature = "cluster-http"))]
         let http = None;
-        Ok(Self { registry, lifecycle, board, http })
+        Ok(Self { readiness, board, http })
     }
 }
 
@@ -147,7 +146,8 @@ impl Cluster {
     /// waits for [`init`](Self::init). It is cancel safe.
     ///
     /// The node logs what it waits for, through `tracing`. Await this inside [`run_until`](Self::run_until),
-    /// and a signal ends the wait.
+    /// and a signal ends the wait. It also waits for the [checks](Self::add_check), so bind a port that one of
+    /// them tests first.
     ///
     /// ```
     /// use quorate::cluster::{Cluster, Error};
@@ -251,22 +251,19 @@ impl Cluster {
     ///
     /// It is not async, so that the node's task is compiled in this crate and not in each that starts a node.
     fn spawn(config: Config, front: Front, resources: Resources, endpoint: Option<Arc<Endpoint>>) -> Self {
-        let Front { registry, lifecycle, board, http } = front;
+        let Front { readiness, board, http } = front;
+        let Readiness { registry, lifecycle, checks } = readiness.clone();
         let node = resources.transport.local().node;
         let address = resources.transport.advertised_address();
         let (routes, http_address) = http.unzip();
         let config = Arc::new(config);
         let handles = Arc::<Handles>::default();
-        let reporter = Reporter::new(
-            Arc::clone(&config),
-            Arc::clone(&registry),
-            Arc::clone(&handles),
-            lifecycle.clone(),
-            address.clone(),
-        );
+        let reporter =
+            Reporter::new(Arc::clone(&config), readiness.clone(), Arc::clone(&handles), address.clone());
         let supervisor = Supervisor {
             registry: Arc::clone(&registry),
             handles,
+            checks,
             lifecycle: lifecycle.clone(),
             publisher: Publisher::new(Status::default()),
             resources: Arc::new(resources),
@@ -288,6 +285,7 @@ impl Cluster {
             handles: Arc::clone(&supervisor.handles),
             own_handlers: calls::own_handlers(),
             lifecycle,
+            readiness,
             signals: Arc::default(),
             resources: Arc::downgrade(&supervisor.resources),
             node,
@@ -377,11 +375,7 @@ impl Handle for Cluster {
 
     fn health(&self) -> Result<(), Unhealthy> {
         self.task.health()?;
-        match self.registry.health() {
-            Err(why) if why.is_stopped() => Err(why),
-            // The hand-over of a planned stop can make a service unhealthy, so the stop is the cause to name.
-            services => self.lifecycle.health().and(services),
-        }
+        self.readiness.health()
     }
 
     async fn shutdown(&self) -> Stop {

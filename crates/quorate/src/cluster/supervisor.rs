@@ -10,6 +10,7 @@ use quorate_net::Endpoint;
 use quorate_transport::Registration;
 use tokio::time::{Instant, timeout};
 
+use super::checks::Checks;
 use super::handles::Handles;
 use super::lifecycle::{Lifecycle, StopOnDrop, Urgency};
 use super::node::{Resources, blocking};
@@ -20,6 +21,7 @@ use super::{Error, Event, ServiceStatus, Status, operator, stopping};
 pub(super) struct Supervisor {
     pub(super) registry: Arc<Registry>,
     pub(super) handles: Arc<Handles>,
+    pub(super) checks: Arc<Checks>,
     pub(super) lifecycle: Lifecycle,
     pub(super) publisher: Publisher<Status, Event>,
     pub(super) resources: Arc<Resources>,
@@ -65,7 +67,8 @@ impl Supervisor {
         };
 
         self.lifecycle.set_closing();
-        // The application's handlers may use the services, so they end first.
+        // The application's checks and handlers may use the services, so they end first.
+        self.checks.close().await;
         self.handles.drain_calls().await;
         self.handles.release_locks().await;
         self.lifecycle.set_drained();

@@ -52,11 +52,13 @@ impl<'a> Assessment<'a> {
         let node = |id| {
             let address = survey.address(id);
             let peer = survey.peers.get(&id);
-            let is_ready =
-                || services.iter().all(|service| !service.is_required || service.is_healthy_on(id));
+            let is_ready = |report: &NodeReport| {
+                let serves = services.iter().all(|service| !service.is_required || service.is_healthy_on(id));
+                !report.services.is_empty() && serves && report.checks.values().all(|passes| *passes)
+            };
             let state = match peer.map(|peer| &peer.answer) {
                 Some(Answer::Report(report)) if report.is_stopping => NodeState::Stopping,
-                Some(Answer::Report(report)) if !report.services.is_empty() && is_ready() => NodeState::Ready,
+                Some(Answer::Report(report)) if is_ready(report) => NodeState::Ready,
                 Some(Answer::Report(_)) => NodeState::NotReady,
                 _ if address.is_some_and(|address| taken.contains(address)) => NodeState::Replaced,
                 _ => NodeState::Unreachable,
@@ -90,8 +92,9 @@ impl<'a> Assessment<'a> {
         if needed.any(|service| service.fault_tolerance == 0) {
             return Some(false);
         }
-        // A node that is not ready may be getting a vote or a replica that no list has yet.
-        (node.state != NodeState::NotReady).then_some(true)
+        // A node with an unhealthy service may be getting a vote or a replica that no list has yet.
+        let has_services = node.report.is_some_and(|report| !report.services.is_empty());
+        (has_services && self.required().all(|service| service.is_healthy_on(node.id))).then_some(true)
     }
 }
 
@@ -99,6 +102,11 @@ impl Node<'_> {
     /// What a text calls the node.
     pub(super) fn label(&self) -> String {
         self.address.cloned().unwrap_or_else(|| self.id.to_string())
+    }
+
+    /// The application's checks, and whether each passes.
+    pub(super) fn checks(&self) -> impl Iterator<Item = (&String, &bool)> {
+        self.report.into_iter().flat_map(|report| &report.checks)
     }
 
     /// The highest version that the application's own state machines declare.

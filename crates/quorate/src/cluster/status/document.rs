@@ -5,7 +5,8 @@ use std::time::SystemTime;
 
 use quorate_operator::report::{JobReport, JobResult};
 use quorate_operator::status::{
-    ClusterStatus, Finding, JobStatus, NodeStatus, ReplicaStatus, ServiceStatus, State, WorkStatus,
+    CheckStatus, ClusterStatus, Finding, JobStatus, NodeStatus, ReplicaStatus, ServiceStatus, State,
+    WorkStatus,
 };
 
 use super::assessment::{Assessment, Node, Service};
@@ -84,6 +85,10 @@ fn node(assessment: &Assessment<'_>, node: &Node<'_>) -> NodeStatus {
         disk_used_bytes: report.and_then(|report| report.disk_used_bytes),
         disk_free_bytes: report.and_then(|report| report.disk_free_bytes),
         safe_to_stop: assessment.is_safe_to_stop(node),
+        checks: node
+            .checks()
+            .map(|(name, passes)| CheckStatus { name: name.clone(), passes: *passes })
+            .collect(),
     }
 }
 

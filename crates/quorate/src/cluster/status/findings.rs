@@ -31,6 +31,7 @@ enum Cause {
     Starting,
     NoLeader,
     Unhealthy,
+    CheckFailing,
     Resizing,
     Recovering,
     // The rest are always warnings.

@@ -15,11 +15,13 @@ use quorate_operator::report::{Fault, NodeReport, ServiceReport};
 use tokio::time::{Instant, timeout};
 
 use super::last_errors::LastErrors;
+use crate::cluster::checks::Checks;
 use crate::cluster::handles::Handles;
 use crate::cluster::kind::Kind;
 use crate::cluster::lifecycle::Lifecycle;
 use crate::cluster::node::blocking;
 use crate::cluster::operator::describe;
+use crate::cluster::readiness::Readiness;
 use crate::cluster::registry::Registry;
 use crate::cluster::volume::Volume;
 use crate::cluster::{Config, Status};
@@ -30,6 +32,7 @@ pub(in crate::cluster) struct Reporter {
     registry: Arc<Registry>,
     handles: Arc<Handles>,
     lifecycle: Lifecycle,
+    checks: Arc<Checks>,
     address: Option<String>,
     started: Instant,
     /// The services that have been healthy in this process.
@@ -49,9 +52,8 @@ struct Disk {
 impl Reporter {
     pub(in crate::cluster) fn new(
         config: Arc<Config>,
-        registry: Arc<Registry>,
+        Readiness { registry, lifecycle, checks }: Readiness,
         handles: Arc<Handles>,
-        lifecycle: Lifecycle,
         address: Option<String>,
     ) -> Self {
         let started = Instant::now();
@@ -61,6 +63,7 @@ impl Reporter {
             registry,
             handles,
             lifecycle,
+            checks,
             address,
             started,
             were_healthy: Mutex::default(),
@@ -101,6 +104,7 @@ impl Reporter {
             is_stopping: self.lifecycle.is_stopping() || self.registry.has_reserved_stop(),
             services,
             jobs,
+            checks: self.checks.results(),
             last_errors: self.last_errors.all(),
         }
     }

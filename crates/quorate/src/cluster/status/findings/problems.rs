@@ -11,6 +11,7 @@ use crate::cluster::status::last_errors;
 
 pub(super) fn of(assessment: &Assessment<'_>) -> Vec<Draft> {
     let mut drafts = Vec::from_iter(assessment.nodes.iter().filter_map(|node| of_node(assessment, node)));
+    drafts.extend(assessment.nodes.iter().filter_map(failing_checks));
     for service in assessment.required() {
         let of_service = [
             outage(assessment, service),
@@ -30,8 +31,8 @@ pub(super) fn of(assessment: &Assessment<'_>) -> Vec<Draft> {
         !matches!(draft.cause, Cause::NodeUnreachable | Cause::NodeReplaced)
             || !missing.contains(&draft.nodes[0])
     });
-    // Any other problem explains a missing reserve.
-    if drafts.iter().all(|draft| draft.is_warning) {
+    // Any other problem of a node or a service explains a missing reserve.
+    if drafts.iter().all(|draft| draft.is_warning || draft.cause == Cause::CheckFailing) {
         for service in assessment.required().filter(|it| it.fault_tolerance < it.full_tolerance()) {
             let summary = format!("not all members of {SERVICES} are known to keep up yet");
             let next_step = "Wait, and stop no node. If this lasts, check the connections between all nodes.";
@@ -79,6 +80,17 @@ fn of_node(assessment: &Assessment<'_>, node: &Node<'_>) -> Option<Draft> {
         _ => return None,
     };
     Some(draft.on([id]))
+}
+
+/// A stopping application closes its port, which is no news.
+fn failing_checks(node: &Node<'_>) -> Option<Draft> {
+    let names = list(node.checks().filter(|(_, passes)| !**passes).map(|(name, _)| format!("`{name}`")));
+    (node.state == NodeState::NotReady && !names.is_empty()).then(|| {
+        let label = node.label();
+        let summary = format!("node {label} fails the application's check of {names}");
+        let next_step = format!("Read the check's error in the log of node {label}.");
+        Draft::problem(Cause::CheckFailing, summary, next_step).on([node.id])
+    })
 }
 
 fn failed_node(label: &str, error: &LastError) -> Draft {
