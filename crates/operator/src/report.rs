@@ -107,6 +107,12 @@ pub struct ServiceReport {
     /// it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command_type: Option<TypeNames>,
+    /// Whether the node is ready without it. The previous release does not send it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_optional: bool,
+    /// Whether it has stopped, and the node runs on. The previous release does not send it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_stopped: bool,
 }
 
 /// The names of the fields or variants of each struct and enum in a type. A variant with data ends in `(..)`.

@@ -101,6 +101,9 @@ pub struct ServiceStatus {
     pub kind: String,
     /// False while it is being added or removed.
     pub required: bool,
+    /// Whether all nodes that run it are ready without it. The previous release does not send it.
+    #[serde(default)]
+    pub optional: bool,
     pub state: State,
     pub fault_tolerance: usize,
     pub committed_version: Option<u32>,

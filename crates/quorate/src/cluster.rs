@@ -18,6 +18,8 @@ mod kinds;
 mod stopping;
 
 mod checks;
+mod readiness;
+
 mod handles;
 
 mod calls;
@@ -53,7 +55,6 @@ mod manifest;
 pub mod manual;
 mod operator;
 mod peers;
-mod readiness;
 mod registry;
 mod restore;
 mod secrets;

@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate::cluster::{Cluster, Error, Handle, TestCluster};
+use quorate::cluster::{Cluster, Error, Handle, Replicated, TestCluster};
 use quorate::core::Outcome;
+use quorate::raft::Node;
 use quorate::replication::quorum::error::StoreError;
 use quorate::replication::quorum::{Keyspace, Store};
 use serde_json::{Value, json};
@@ -195,6 +196,68 @@ async fn the_names_the_interval_and_the_number_of_checks_are_limited() {
     assert!(matches!(add("64", SECOND), Err(Error::Config(_))));
     node.shutdown().await;
     assert!(matches!(add("late", SECOND), Err(Error::Stopping)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_is_ready_while_its_optional_service_is_not() {
+    let start = async |node: &Cluster| {
+        node.state_machine("orders", Counter::<true>::default()).await?;
+        let store = start_store(node).await?;
+        node.set_optional("shop")?;
+        Ok::<_, Error>(store)
+    };
+    let nodes = TestCluster::start(3, start).await.unwrap();
+    soon(nodes.app(0).ready()).await.unwrap();
+    assert!(matches!(nodes.node(0).set_optional("shoop"), Err(Error::Config(_))));
+    let folder = tempfile::tempdir().unwrap();
+    sleep(3 * SECOND).await;
+    nodes.node(0).back_up(&folder).await.unwrap();
+    assert!(folder.path().join("shop.backup").exists());
+
+    nodes.app(1).shutdown().await;
+    nodes.app(2).shutdown().await;
+    sleep(10 * SECOND).await;
+    assert!(nodes.app(0).health().unwrap_err().to_string().contains("no quorum"));
+    assert_eq!(nodes.node(0).health(), Ok(()));
+    assert!(nodes.node(0).safe_to_stop().await.unwrap_err().reason().starts_with("shop: "));
+    let status = status(nodes.node(0)).await;
+    assert_eq!(
+        (&status["state"], &status["nodes"][0]["state"]),
+        (&json!("degraded"), &json!("ready")),
+        "{status:#}"
+    );
+    assert_eq!(status["services"][0]["optional"], false);
+    assert_eq!(status["services"][1]["optional"], true);
+    assert_eq!(status["services"][1]["state"], "unavailable");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_in_an_optional_service_stops_only_that_service() {
+    let start = async |node: &Cluster| {
+        let orders = node.state_machine("orders", Counter::<true>::default()).await?;
+        let views = node.state_machine("views", Counter::<true>::default()).await?;
+        node.set_optional("views")?;
+        Ok::<[Node<Counter>; 2], Error>([orders, views])
+    };
+    let mut nodes = TestCluster::start(3, start).await.unwrap();
+    let [orders, views] = nodes.app(0).clone();
+    views.propose(u64::MAX).await.unwrap();
+    views.propose(1_u64).await.unwrap_err();
+    sleep(5 * SECOND).await;
+    let has_stopped = |number: &usize| nodes.app(*number)[1].health().is_err_and(|why| why.is_stopped());
+    let stopped = (0..3).find(has_stopped).unwrap();
+
+    assert_eq!(orders.propose(1_u64).await.unwrap(), 1);
+    for number in 0..3 {
+        assert_eq!(nodes.node(number).health(), Ok(()));
+    }
+    let status = status(nodes.node(0)).await;
+    assert_eq!(status["state"], "degraded", "{status:#}");
+    assert_eq!(status["findings"][0]["cause"], "service_stopped", "{status:#}");
+    assert!(!status.to_string().contains("the total fits"), "{status:#}");
+    let began = Instant::now();
+    nodes.stop_when_safe(stopped).await.unwrap();
+    assert!(began.elapsed() < 5 * SECOND, "{:?}", began.elapsed());
 }
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -35,6 +35,8 @@ fn report() -> NodeReport {
 fn current_report() -> NodeReport {
     let mut report = report();
     report.services[0].command_type = Some([["Add(..)".to_owned()].into()].into());
+    report.services[0].is_optional = true;
+    report.services[0].has_stopped = true;
     report.jobs[0].failed_on = Some(2);
     report.checks.insert("c".to_owned(), false);
     report.last_errors.insert(3, LastError { service: "s".to_owned(), kind: ErrorKind::StoredState });

@@ -30,7 +30,7 @@ use super::{Config, Error, Event, Status, calls, listening, signals};
 /// It is [healthy](crate::cluster#readiness) while its services are, its checks pass and it is not stopping.
 /// It may stop if all its services may.
 /// A node with data skips a new service that awaits [`init`](Self::init), and those in [`Config::removing`].
-/// If one of them stops, it stops the others.
+/// If a service stops and is not [optional](Self::set_optional), the node stops the others.
 ///
 /// Clones are cheap, and share the node. Dropping the last one stops the services too, so keep it as long as
 /// their handles are in use. A job or a call handler that holds a clone keeps the node running until it is

@@ -171,11 +171,15 @@ pub(super) fn describe(registry: &Registry) -> Description {
     // A service that starts during this call must be in one of the two lists.
     let unstarted = registry.unstarted();
     let layouts = registry.layouts();
-    let describe = |ServiceStatus { name, health }| {
+    let describe = |ServiceStatus { name, health, is_optional }| {
+        let problem = match health {
+            Err(why) if is_optional && why.is_stopped() => Some(GIVEN_UP.to_owned()),
+            health => health.err().map(|why| without_stop_reason(why).to_string()),
+        };
         Some(ServiceDescription {
             kind: layouts.get(&name)?.kind.name.to_owned(),
             is_required: registry.is_required(&name),
-            problem: health.err().map(|why| without_stop_reason(why).to_string()),
+            problem,
             name,
         })
     };
@@ -195,4 +199,5 @@ fn stopping() -> Status {
 
 pub(super) const UNSTARTED: &str = "the node has data of this service, but has not started it; if the program no longer has the \
                          service, list it in `removing` or delete its data";
+const GIVEN_UP: &str = "this optional service has stopped; see the node's log, and restart the node";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

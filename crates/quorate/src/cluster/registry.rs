@@ -1,5 +1,7 @@
 //! The services of one node, and their combined state.
 
+mod entry;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,6 +14,8 @@ use quorate_raft::client::ServiceNames;
 use quorate_transport::Transport;
 use tokio::time::{Instant, timeout};
 
+pub(super) use self::entry::Admission;
+use self::entry::{Companion, Entry};
 use super::config::group_of;
 use super::error::BoxError;
 use super::kind::{Kind, Layout, Naming};
@@ -34,6 +38,8 @@ pub struct ServiceStatus {
     pub name: String,
     /// Whether it may serve.
     pub health: Result<(), Unhealthy>,
+    /// Whether it is [optional](super::Cluster::set_optional), so that its health does not count in the node's.
+    pub is_optional: bool,
 }
 
 /// A change on this node. Each service's own handle has the details.
@@ -74,7 +80,8 @@ impl State {
         self.searches.as_ref()?.stage(name)
     }
 
-    /// Whether a service counts in the node's health and stop checks. During a rolling upgrade that adds or
+    /// Whether a service counts in the stop checks and an operator's tasks, and unless it is optional, in the
+    /// node's health. During a rolling upgrade that adds or
     /// removes it, too few nodes run it.
     fn is_required(&self, name: &str, entry: &Entry) -> bool {
         !entry.admission.is_removed && !self.is_being_added(name, entry)
@@ -113,62 +120,6 @@ impl State {
     }
 }
 
-type Companion = Box<dyn Send + Sync>;
-
-#[derive(Clone)]
-struct Entry {
-    /// `None` while it starts.
-    service: Option<Arc<dyn Service>>,
-    /// What runs beside the service, and ends with it.
-    companions: Arc<Vec<Companion>>,
-    admission: Admission,
-    /// Whether the directory has been told that it has data.
-    is_marked: bool,
-}
-
-/// What was decided about a service before its start.
-#[derive(Clone, Copy)]
-pub(super) struct Admission {
-    pub(super) layout: Layout,
-    /// Whether an earlier process has left data of the service in the directory.
-    pub(super) is_stored: bool,
-    /// Whether the service has never had data in the directory.
-    pub(super) is_new: bool,
-    /// Why the directory keeps the service from starting empty.
-    pub(super) hint: Option<&'static str>,
-    /// Whether the service is in `Config::removing`.
-    pub(super) is_removed: bool,
-}
-
-impl Entry {
-    fn has_data(&self) -> bool {
-        self.is_marked || self.service.as_ref().is_some_and(|it| it.has_data())
-    }
-
-    fn has_formed(&self) -> bool {
-        self.is_marked || self.service.as_ref().is_some_and(|it| it.has_formed())
-    }
-
-    fn health(&self) -> Result<(), Unhealthy> {
-        let health = match &self.service {
-            Some(service) => service.health(),
-            None => Err(Unhealthy::new(STARTING)),
-        };
-        match health {
-            Err(why) if !why.is_stopped() => Err(Unhealthy::new(self.explain(&why.to_string()))),
-            health => health,
-        }
-    }
-
-    /// Adds what the directory knows to the problem of a service that has not formed.
-    fn explain(&self, problem: &str) -> String {
-        match self.admission.hint {
-            Some(hint) if !self.has_formed() => format!("{problem} ({hint})"),
-            _ => problem.to_owned(),
-        }
-    }
-}
-
 /// The name of a service that is starting. Dropping it frees the name.
 pub(super) struct Slot<'a> {
     registry: &'a Registry,
@@ -196,7 +147,13 @@ impl Registry {
         InvalidConfig::require(is_free, "service", name, "a name that no other service of this node has")?;
         state.entries.insert(
             name.to_owned(),
-            Entry { service: None, companions: Arc::default(), admission, is_marked: false },
+            Entry {
+                service: None,
+                companions: Arc::default(),
+                admission,
+                is_marked: false,
+                is_optional: false,
+            },
         );
         Ok(Slot { registry: self, name, companions: Vec::new() })
     }
@@ -216,9 +173,23 @@ impl Registry {
         state.publish_names();
     }
 
-    /// The required services that have started.
+    pub(super) fn set_optional(&self, name: &str) -> Result<(), Error> {
+        let mut state = self.lock();
+        if state.is_closed {
+            return Err(Error::Stopping);
+        }
+        let unknown = || InvalidConfig::new("service", name, "a service that this node has started");
+        state.entries.get_mut(name).ok_or_else(unknown)?.is_optional = true;
+        Ok(())
+    }
+
+    /// The required services that have started, and that the node has not given up.
     pub(super) fn services(&self) -> Vec<Arc<dyn Service>> {
-        self.required().into_iter().filter_map(|(_, entry)| entry.service).collect()
+        self.required()
+            .into_iter()
+            .filter(|(_, entry)| !entry.is_given_up())
+            .filter_map(|(_, entry)| entry.service)
+            .collect()
     }
 
     /// All required services by name, for a task that must not leave one out.
@@ -295,8 +266,11 @@ impl Registry {
 
     pub(super) fn status(&self) -> Status {
         let state = self.lock();
-        let status =
-            |(name, entry): (&String, &Entry)| ServiceStatus { name: name.clone(), health: entry.health() };
+        let status = |(name, entry): (&String, &Entry)| ServiceStatus {
+            name: name.clone(),
+            health: entry.health(),
+            is_optional: entry.is_optional,
+        };
         Status { services: state.entries.iter().map(status).collect() }
     }
 
@@ -315,7 +289,7 @@ impl Registry {
         }
         let mut problems = Vec::new();
         let mut has_stopped = false;
-        for (name, entry) in &entries {
+        for (name, entry) in entries.iter().filter(|(_, entry)| !entry.is_optional) {
             if let Err(why) = entry.health() {
                 has_stopped |= why.is_stopped();
                 problems.push(format!("{name}: {why}"));
@@ -357,6 +331,8 @@ impl Registry {
 
     async fn reserve(&self, name: &str, entry: &Entry, time: Duration) -> Result<(), UnsafeToStop> {
         let answer = match &entry.service {
+            // The other nodes already do without this part.
+            Some(_) if entry.is_given_up() => Ok(()),
             Some(service) => service.reserve_stop(time).await,
             None => Err(UnsafeToStop::new(STARTING)),
         };

@@ -75,15 +75,19 @@ impl Supervisor {
         self.write_markers().await;
         // The services hand their leaderships over, and the rate limiters their buckets, so the endpoint
         // outlasts them.
+        let optional = self.registry.status().services.into_iter().filter(|service| service.is_optional);
+        let optional = Vec::from_iter(optional.map(|service| service.name));
         let mut stops = self.registry.close().await;
         self.handles.clear().await;
         let stopped = |(name, stop): (&String, &Stop)| ServiceStatus {
             name: name.clone(),
             health: Err(Unhealthy::stopped(stop)),
+            is_optional: optional.contains(name),
         };
         self.publisher.set_status(Status { services: stops.iter().map(stopped).collect() });
         // Report the service that has caused the stop, or else one that has failed during it.
         let failure = failed.and_then(|name| stops.remove_entry(&name));
+        stops.retain(|name, _| !optional.contains(name));
         let failure = failure.or_else(|| stops.into_iter().find(|(_, stop)| !matches!(stop, Stop::Shutdown)));
         if let Some((service, stop)) = &failure {
             let kind = last_errors::kind_of_stop(stop);
@@ -104,7 +108,8 @@ impl Supervisor {
         }
     }
 
-    /// Publishes the services' health until a shutdown, or until one has stopped. Returns that one's name.
+    /// Publishes the services' health until a shutdown, or until one that is not optional has stopped. Returns
+    /// that one's name.
     async fn watch_services(&self, shutdown: &ShutdownSignal) -> Option<String> {
         let mut last = Status::default();
         let mut log = HealthLog::default();
@@ -120,8 +125,9 @@ impl Supervisor {
             }
             self.reporter.observe(&status);
             self.publisher.set_status(status.clone());
-            let has_stopped =
-                |service: &&ServiceStatus| service.health.as_ref().is_err_and(Unhealthy::is_stopped);
+            let has_stopped = |service: &&ServiceStatus| {
+                !service.is_optional && service.health.as_ref().is_err_and(Unhealthy::is_stopped)
+            };
             if let Some(stopped) = status.services.iter().find(has_stopped) {
                 return Some(stopped.name.clone());
             }
@@ -166,6 +172,9 @@ impl HealthLog {
         }
         match &service.health {
             Ok(()) => tracing::info!(service = service.name, "the service is healthy"),
+            Err(reason) if service.is_optional && reason.is_stopped() => {
+                tracing::error!(service = service.name, %reason, "the optional service has stopped, and the node runs on");
+            }
             Err(reason) => tracing::info!(service = service.name, %reason, "the service is not healthy"),
         }
         self.last_lines.retain(|line| line.service.name != service.name);

@@ -101,6 +101,7 @@ impl Model<'_> {
         fields.equal("name", service.name)?;
         fields.equal("kind", service.kind)?;
         fields.equal("required", true)?;
+        fields.equal("optional", false)?;
         fields.equal("state", "healthy")?;
         fields.equal("fault_tolerance", self.fault_tolerance())?;
         fields.equal("committed_version", service.version)?;

@@ -53,7 +53,9 @@ impl<'a> Assessment<'a> {
             let address = survey.address(id);
             let peer = survey.peers.get(&id);
             let is_ready = |report: &NodeReport| {
-                let serves = services.iter().all(|service| !service.is_required || service.is_healthy_on(id));
+                let serves = services.iter().all(|service| {
+                    !service.is_required || service.is_optional_on(id) || service.is_healthy_on(id)
+                });
                 !report.services.is_empty() && serves && report.checks.values().all(|passes| *passes)
             };
             let state = match peer.map(|peer| &peer.answer) {
@@ -191,6 +193,15 @@ impl<'a> Service<'a> {
 
     pub(super) fn is_healthy_on(&self, id: u64) -> bool {
         self.reports.get(&id).is_some_and(|report| report.problem.is_none())
+    }
+
+    /// Whether all nodes that run it are ready without it.
+    pub(super) fn is_optional(&self) -> bool {
+        self.reports.values().all(|report| report.is_optional)
+    }
+
+    fn is_optional_on(&self, id: u64) -> bool {
+        self.reports.get(&id).map_or_else(|| self.is_optional(), |report| report.is_optional)
     }
 
     /// Whether each node that runs it is empty, and waits for `init`.

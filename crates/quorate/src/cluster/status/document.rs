@@ -17,9 +17,12 @@ pub(super) fn of(survey: &Survey) -> ClusterStatus {
     let assessment = Assessment::of(survey);
     let findings = findings::of(&assessment);
     let serving = assessment.required().filter(|service| service.serves).count();
-    let state = if serving == 0 || serving < assessment.required().count() {
+    let is_down = |service: &&Service<'_>| !service.serves;
+    let down = Vec::from_iter(assessment.required().filter(is_down));
+    let state = if assessment.required().next().is_none() || down.iter().any(|service| !service.is_optional())
+    {
         State::Unavailable
-    } else if findings.iter().all(|finding| finding.warning) {
+    } else if down.is_empty() && findings.iter().all(|finding| finding.warning) {
         State::Healthy
     } else {
         State::Degraded
@@ -97,6 +100,7 @@ fn service(assessment: &Assessment<'_>, service: &Service<'_>) -> ServiceStatus 
         name: service.name.to_owned(),
         kind: service.kind.to_owned(),
         required: service.is_required,
+        optional: service.is_optional(),
         state: service.state(),
         fault_tolerance: service.fault_tolerance,
         committed_version: service.committed_version(),

@@ -15,6 +15,7 @@ enum Cause {
     Restoring,
     MajorityLost,
     NodeFailed,
+    ServiceStopped,
     NoMajority,
     DiskStalled,
     Damaged,

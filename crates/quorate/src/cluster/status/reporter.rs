@@ -115,7 +115,11 @@ impl Reporter {
 
     async fn service(&self, description: ServiceDescription) -> ServiceReport {
         let ServiceDescription { name, kind, is_required, problem } = description;
-        let mut replica = match self.registry.service(&name) {
+        let own = self.registry.status().services.into_iter().find(|service| service.name == name);
+        let optional = own.filter(|service| service.is_optional);
+        let is_optional = optional.is_some();
+        let has_stopped = optional.is_some_and(|service| service.health.is_err_and(|why| why.is_stopped()));
+        let mut replica = match self.registry.service(&name).filter(|_| !has_stopped) {
             Some(service) => timeout(PART_TIMEOUT, service.report()).await.ok().and_then(Result::ok),
             None => None,
         };
@@ -127,7 +131,18 @@ impl Reporter {
         let is_added = !is_required && stage == Some(Stage::Forming) && !self.config.removing.contains(&name);
         let awaits_init = stage == Some(Stage::AwaitsInit);
         let command_type = self.handles.lock().command_types.get(&name).cloned();
-        ServiceReport { name, kind, is_required, problem, replica, is_added, awaits_init, command_type }
+        ServiceReport {
+            name,
+            kind,
+            is_required,
+            problem,
+            replica,
+            is_added,
+            awaits_init,
+            command_type,
+            is_optional,
+            has_stopped,
+        }
     }
 
     async fn disk(&self) -> Disk {

@@ -177,7 +177,9 @@ fn start_again(nodes: &str) -> String {
 
 /// Why a service is unhealthy on one node.
 fn of_replica(service: &Service<'_>, node: &Node<'_>) -> Option<Draft> {
-    if node.state != NodeState::NotReady || service.is_healthy_on(node.id) || service.awaits_init() {
+    // A node can be ready without an optional service.
+    let stays = matches!(node.state, NodeState::Ready | NodeState::NotReady);
+    if !stays || service.is_healthy_on(node.id) || service.awaits_init() {
         return None;
     }
     let label = node.label();
@@ -203,6 +205,11 @@ fn of_replica(service: &Service<'_>, node: &Node<'_>) -> Option<Draft> {
             Cause::MigrationFailed,
             format!("the migration of {SERVICES} has failed on node {label}"),
             format!("Upgrade no further node, and start the older program on node {label}."),
+        ),
+        None if report.is_some_and(|report| report.has_stopped) => Draft::problem(
+            Cause::ServiceStopped,
+            format!("the optional service {SERVICES} has stopped on node {label}"),
+            format!("Read the error in the log of node {label}, remove its cause, and restart that node."),
         ),
         None => Draft::problem(
             Cause::Starting,
