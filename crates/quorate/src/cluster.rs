@@ -27,6 +27,7 @@ mod calls;
 mod jobs;
 #[cfg(feature = "resilience-distributed")]
 mod rate_limits;
+mod routing;
 
 #[cfg(feature = "kv-redb")]
 mod backups;
@@ -55,6 +56,7 @@ mod manifest;
 pub mod manual;
 mod operator;
 mod peers;
+mod ready_members;
 mod registry;
 mod restore;
 mod secrets;

@@ -23,6 +23,7 @@ mod procedures;
 mod rate_limits;
 mod reasons;
 mod routes;
+mod routing;
 mod services;
 mod settings;
 mod sharded;

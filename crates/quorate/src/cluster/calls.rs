@@ -8,11 +8,13 @@ use quorate_core::NodeId;
 use quorate_transport::backend::Registry;
 use quorate_transport::error::{Reason, RegisterError, RpcError};
 use quorate_transport::{
-    CallError, Handler, Message, NodeIdentity, ProtocolId, Registration, Rpc, SendError, Status, StatusCode,
-    Transport,
+    Body, CallError, Handler, Message, NodeIdentity, ProtocolId, Registration, Rpc, SendError, Status,
+    StatusCode, Transport,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::{Cluster, Error};
 
@@ -66,7 +68,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Calls the handler that a member has passed to [`serve`](Self::serve). The member can be this node.
+    /// Calls the handler that a member has passed to [`serve`](Self::serve). The member can be this node,
+    /// with the same limits and errors. It need not be ready; [`call_owner`](Self::call_owner) selects one that is.
     ///
     /// # Cancel safety
     ///
@@ -86,7 +89,7 @@ impl Cluster {
         rpc.call(&transport, member, request).await
     }
 
-    fn loopback(&self) -> Option<Loopback> {
+    pub(super) fn loopback(&self) -> Option<Loopback> {
         Some(Loopback { peers: self.transport()?, own_handlers: self.own_handlers.clone() })
     }
 }
@@ -97,7 +100,7 @@ pub(super) fn own_handlers() -> Registry {
 }
 
 /// Adds calls to the local node, which the contract of `Transport` forbids. It therefore stays private.
-struct Loopback {
+pub(super) struct Loopback {
     peers: Arc<dyn Transport>,
     own_handlers: Registry,
 }
@@ -125,11 +128,23 @@ impl Transport for Loopback {
             return Err(CallError::TooLarge { len: message.body.len(), max: self.body_max() });
         }
         let limit = message.deadline.unwrap_or(Duration::MAX);
+        if limit.is_zero() {
+            return Err(CallError::DeadlineExceeded { sent: false });
+        }
+        // As on a peer, the handler has its own task, so that it ends even if the caller is not polled. Dropping
+        // the set cancels it.
         let answer = self.own_handlers.answer(*self.local(), message.into());
-        match tokio::time::timeout(limit, answer).await {
-            Ok(Ok(body)) => Ok(body.into_bytes()),
-            Ok(Err(status)) => Err(CallError::Remote(status)),
-            Err(_) => Err(CallError::DeadlineExceeded { sent: true }),
+        let mut task = JoinSet::from_iter([timeout(limit, answer)]);
+        let max = self.body_max();
+        match task.join_next().await {
+            Some(Ok(Ok(Ok(body)))) if body.len() > max => {
+                let text = format!("response of {} bytes exceeds the limit of {max}; split it", body.len());
+                Err(CallError::Remote(Status::new(StatusCode::Failed, text)))
+            }
+            Some(Ok(Ok(answer))) => answer.map(Body::into_bytes).map_err(CallError::Remote),
+            Some(Ok(Err(_))) => Err(CallError::DeadlineExceeded { sent: true }),
+            // The runtime is shutting down.
+            Some(Err(_)) | None => Err(CallError::Indeterminate(Reason::Closed)),
         }
     }
 
@@ -144,5 +159,5 @@ impl Transport for Loopback {
     }
 }
 
-/// Further concurrent calls of one protocol fail as overloaded.
-const OWN_CALLS_MAX: usize = 1024;
+/// Further concurrent calls of one protocol fail as overloaded. It is what an endpoint allows one peer.
+const OWN_CALLS_MAX: usize = 512;

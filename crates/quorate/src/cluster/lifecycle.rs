@@ -84,6 +84,12 @@ impl Lifecycle {
         self.state.borrow().is_closing
     }
 
+    /// Waits until the node shuts its services down.
+    pub(super) async fn closing(&self) {
+        let mut state = self.state.subscribe();
+        in_order(state.wait_for(|state| state.is_closing)).await.expect("`self` has a sender");
+    }
+
     /// Waits for a stop of at least this urgency, and returns when the stop began.
     pub(super) async fn requested(&self, urgency: Urgency) -> Instant {
         let mut state = self.state.subscribe();

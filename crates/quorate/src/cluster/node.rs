@@ -20,6 +20,7 @@ use super::error::BoxError;
 use super::handles::Handles;
 use super::lifecycle::Lifecycle;
 use super::readiness::Readiness;
+use super::ready_members::{Subscription, Tracker};
 use super::registry::Registry;
 use super::status::{Board, Reporter};
 use super::supervisor::{POLL_INTERVAL, Supervisor};
@@ -62,6 +63,7 @@ pub struct Cluster {
     pub(super) own_handlers: quorate_transport::backend::Registry,
     pub(super) lifecycle: Lifecycle,
     pub(super) readiness: Readiness,
+    pub(super) ready_members: Subscription,
     pub(super) board: Arc<Board>,
     pub(super) signals: Arc<signals::Listener>,
     /// The task owns them, so that a stop releases them.
@@ -272,7 +274,8 @@ impl Cluster {
             board: Arc::clone(&board),
             reporter: Arc::new(reporter),
         };
-        let answers = supervisor.answer_calls();
+        let answers = supervisor.answer_calls(readiness.clone());
+        let (tracker, ready_members) = Tracker::new(readiness.clone(), config.round_trip);
         #[cfg(feature = "metrics")]
         crate::telemetry::describe();
         #[cfg(all(feature = "metrics", unix))]
@@ -286,13 +289,14 @@ impl Cluster {
             own_handlers: calls::own_handlers(),
             lifecycle,
             readiness,
+            ready_members,
             signals: Arc::default(),
             resources: Arc::downgrade(&supervisor.resources),
             node,
             address,
             http_address,
             observer: supervisor.publisher.observer(),
-            task: Arc::new(Task::spawn(|shutdown| supervisor.run(answers, shutdown))),
+            task: Arc::new(Task::spawn(|shutdown| supervisor.run(answers, tracker, shutdown))),
         }
     }
 

@@ -14,6 +14,8 @@ use super::checks::Checks;
 use super::handles::Handles;
 use super::lifecycle::{Lifecycle, StopOnDrop, Urgency};
 use super::node::{Resources, blocking};
+use super::readiness::Readiness;
+use super::ready_members::{self, Tracker};
 use super::registry::Registry;
 use super::status::{Board, Reporter, last_errors};
 use super::{Error, Event, ServiceStatus, Status, operator, stopping};
@@ -34,11 +36,12 @@ pub(super) struct Supervisor {
 /// The node's own protocols. They answer until this is dropped.
 pub(super) struct Answers {
     _peers: Option<Registration>,
+    _readiness: Option<Registration>,
     _operators: Option<Network>,
 }
 
 impl Supervisor {
-    pub(super) fn answer_calls(&self) -> Answers {
+    pub(super) fn answer_calls(&self, readiness: Readiness) -> Answers {
         let peers = stopping::answer_peers(&*self.resources.transport, self.lifecycle.clone());
         let operators = operator::serve(
             &self.resources.transport,
@@ -47,10 +50,16 @@ impl Supervisor {
             Arc::clone(&self.board),
             Arc::clone(&self.reporter),
         );
-        Answers { _peers: peers, _operators: operators }
+        let readiness = ready_members::answer_peers(&*self.resources.transport, readiness);
+        Answers { _peers: peers, _readiness: readiness, _operators: operators }
     }
 
-    pub(super) async fn run(self, answers: Answers, shutdown: ShutdownSignal) -> Result<(), Error> {
+    pub(super) async fn run(
+        self,
+        answers: Answers,
+        tracker: Tracker,
+        shutdown: ShutdownSignal,
+    ) -> Result<(), Error> {
         let _stop_on_drop = StopOnDrop(self.lifecycle.clone());
         // The jobs move as soon as a stop begins, while the application drains.
         let hand_jobs_over = async {
@@ -62,6 +71,7 @@ impl Supervisor {
             biased;
             failed = self.watch_services(&shutdown) => failed,
             never = hand_jobs_over => never,
+            never = tracker.run(&*self.resources.transport) => match never {},
             never = self.board.serve(&self.reporter, &*self.resources.transport) => match never {},
             never = self.reporter.last_errors.forget_at_restarts(self.resources.transport.events()) => match never {},
         };
