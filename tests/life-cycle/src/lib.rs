@@ -9,7 +9,7 @@ mod workloads;
 
 pub use load::{Entrance, Floors, Load, Property, Violation};
 pub use workload::{Access, Release};
-pub use workloads::{ADDED_SERVICE, Application, connect, start};
+pub use workloads::{ADDED_SERVICE, Application, STORE, connect, start, start_without_store};
 
 /// The result of a step of a test.
 pub type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;

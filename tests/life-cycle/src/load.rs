@@ -381,6 +381,11 @@ impl Entrance {
 }
 
 impl Floors {
+    /// Whether a write to the service had been acknowledged.
+    pub fn has_writes(&self, service: &str) -> bool {
+        self.0.iter().any(|(key, floor)| key.workload.split('/').next() == Some(service) && *floor > 0)
+    }
+
     fn of(&self, key: Key) -> u64 {
         self.0.get(&key).copied().unwrap_or(0)
     }

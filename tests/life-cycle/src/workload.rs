@@ -26,6 +26,8 @@ pub enum Release {
 pub(crate) struct Node<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) release: Release,
+    /// Whether the program has the leaderless store.
+    pub(crate) has_store: bool,
     /// The key-value store `kv`, which starts first, because jobs need it.
     pub(crate) kv: Kv,
 }
@@ -50,6 +52,11 @@ pub struct Access {
 impl Access {
     pub(crate) fn new(workload: Workload, target: impl Target + 'static) -> Self {
         Self { workload, target: Arc::new(target) }
+    }
+
+    /// The name of the service that it uses.
+    pub fn service(&self) -> &'static str {
+        self.workload.service()
     }
 }
 

@@ -16,6 +16,7 @@ use quorate::cluster::{Client, Cluster};
 use quorate::kv::Kv;
 
 pub use self::added::ADDED_SERVICE;
+pub use self::leaderless::STORE;
 use crate::Result;
 use crate::workload::{Access, Node, Release, Service};
 
@@ -43,7 +44,16 @@ const SERVICES: &[&dyn Service] = &[
 
 /// Starts all services of a release on a node.
 pub async fn start(cluster: &Cluster, release: Release) -> Result<Application> {
-    let node = Node { cluster, release, kv: Kv::clone(&*cluster.kv("kv").await?) };
+    start_services(cluster, release, true).await
+}
+
+/// Like [`start`], for the program before it gained the leaderless store.
+pub async fn start_without_store(cluster: &Cluster, release: Release) -> Result<Application> {
+    start_services(cluster, release, false).await
+}
+
+async fn start_services(cluster: &Cluster, release: Release, has_store: bool) -> Result<Application> {
+    let node = Node { cluster, release, has_store, kv: Kv::clone(&*cluster.kv("kv").await?) };
     let mut accesses = Vec::new();
     for service in SERVICES {
         accesses.extend(service.start(&node).await?);

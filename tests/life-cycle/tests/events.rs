@@ -1,5 +1,6 @@
 //! The events. To add one, write a file like these and list it here.
 
+mod added_store;
 mod canary;
 mod crash;
 mod fast_clock;
@@ -29,6 +30,9 @@ pub(crate) struct Event {
     pub(crate) name: &'static str,
     pub(crate) run: fn(&mut World) -> LocalBoxFuture<'_, Result>,
 }
+
+/// A node has one leaderless store, so this event needs a cluster without one, and is in no random sequence.
+pub(crate) const ADDED_STORE: Event = added_store::EVENT;
 
 pub(crate) const ALL: &[Event] = &[
     canary::EVENT,

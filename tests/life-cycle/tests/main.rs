@@ -19,7 +19,7 @@ use quorate::sim::Seeds;
 use quorate_life_cycle::Violation;
 
 use crate::events::Event;
-use crate::world::World;
+use crate::world::{StoreStage, World};
 
 /// Composes events, so that each meets what the earlier ones have left behind.
 #[test]
@@ -69,7 +69,9 @@ fn run(seed: u64, nodes: usize, events: &[Event]) -> Result<(), String> {
         let _log = std::env::var_os("QUORATE_LOG").map(|_| world::log_to_stdout());
         let names = Vec::from_iter(events.iter().map(|event| event.name));
         let heading = format!("seed {seed} fails, with the events {names:?}");
-        let mut world = World::start(seed, nodes).await.map_err(|error| format!("{heading}: {error}"))?;
+        let store = if names == [events::ADDED_STORE.name] { StoreStage::Absent } else { StoreStage::Used };
+        let mut world =
+            World::start(seed, nodes, store).await.map_err(|error| format!("{heading}: {error}"))?;
         let mut report = Ok(());
         for event in events {
             let mut violations = world.go_through(event).await;

@@ -19,6 +19,8 @@ pub(crate) enum Cause {
     Clock,
     Restore,
     AwaitsInit,
+    /// A deploy has not given the service to all nodes yet.
+    PeerLacksService,
 }
 
 impl Cause {
@@ -34,6 +36,7 @@ impl Cause {
             Self::Clock => &["clock"],
             Self::Restore => &["restore"],
             Self::AwaitsInit => &["`quorate-admin init`"],
+            Self::PeerLacksService => &["has not answered and may hold data"],
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate::cluster::{Cluster, Config, TestCluster};
 use quorate::driver::simulation;
-use quorate_life_cycle::{Floors, Load, Release, Result};
+use quorate_life_cycle::{Floors, Load, Release, Result, STORE};
 use tempfile::TempDir;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -67,7 +67,12 @@ async fn restore_each(backups: Vec<KeptBackup>, release: Release, load: &Load) -
         let failed = |error| format!("cannot restore the backup {name}: {error}");
         cluster.restore(&folder).await.map_err(failed)?;
         cluster.ready().await.map_err(failed)?;
-        load.check_restored(&name, &cluster.app(0).accesses, &floors).await;
+        let mut accesses = cluster.app(0).accesses.clone();
+        // One event adds the leaderless store, so a backup can be older than that store.
+        if !floors.has_writes(STORE) && !folder.path().join(format!("{STORE}.backup")).exists() {
+            accesses.retain(|access| access.service() != STORE);
+        }
+        load.check_restored(&name, &accesses, &floors).await;
     }
     cluster.shutdown().await;
     Ok(())

@@ -20,6 +20,7 @@ use crate::observer::{Cause, Causes};
 /// another finding.
 fn causes_of(event: &str, release: Release) -> &'static [&'static str] {
     match event {
+        "added_store" => &["awaits_init", "check_failing"],
         // After an upgrade, these only restart nodes.
         "canary" | "upgrade" if release != Release::Old => &["node_unreachable"],
         "canary" | "upgrade" => &["versions_differ"],

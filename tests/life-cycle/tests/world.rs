@@ -13,7 +13,7 @@ use quorate::core::Rng;
 use quorate::driver::simulation::DiskStall;
 use quorate::kv::Kv;
 use quorate::kv::lock::job::Runner;
-use quorate_life_cycle::{Entrance, Load, Property, Release, Result, Violation};
+use quorate_life_cycle::{Access, Entrance, Load, Property, Release, Result, STORE, Violation};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -48,6 +48,17 @@ pub(crate) struct Environment {
     pub(crate) is_idle: Arc<AtomicBool>,
     /// How long the nodes that start from now on take to load a snapshot.
     pub(crate) snapshot_load_time: Rc<Cell<Duration>>,
+    pub(crate) store: Rc<Cell<StoreStage>>,
+}
+
+/// What the nodes that start from now on do with the leaderless store.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum StoreStage {
+    /// The program does not have it.
+    Absent,
+    /// The program starts it, and does not call it yet.
+    Started,
+    Used,
 }
 
 /// The application on one node.
@@ -55,6 +66,10 @@ pub(crate) struct App {
     pub(crate) disk: DiskStall,
     pub(crate) started: Instant,
     pub(crate) kv: Kv,
+    /// Whether the application's own port is open. The in-memory network has no ports, so the check reads this.
+    pub(crate) is_port_open: Arc<AtomicBool>,
+    /// The handles of a store that the load does not call yet.
+    unused: Vec<Access>,
     pub(crate) backups: RefCell<Runner>,
     entrance: Arc<Entrance>,
     load: Load,
@@ -82,14 +97,23 @@ impl Environment {
         let disk = DiskStall::default();
         disk.set_snapshot_load_time(self.snapshot_load_time.get());
         self.causes.add(number, Cause::Joining);
-        let application = disk.scope(quorate_life_cycle::start(node, release)).await?;
+        let is_port_open = add_port_check(node)?;
+        let application = match self.store.get() {
+            StoreStage::Absent => disk.scope(quorate_life_cycle::start_without_store(node, release)).await?,
+            StoreStage::Started | StoreStage::Used => {
+                disk.scope(quorate_life_cycle::start(node, release)).await?
+            }
+        };
+        // As most programs do, it binds its port after it has started its services.
+        is_port_open.store(true, Ordering::Relaxed);
+        let (accesses, unused) = self.split_off_unused(application.accesses);
         let kv = application.kv;
         let backups = self.schedule_backups(node, &kv, backups::INTERVAL)?.into();
 
         let probed = node.clone();
         let is_busy = self.is_busy();
         let is_ready = move || is_busy() && probed.health().is_ok();
-        let entrance = self.load.open(format!("node {number}"), application.accesses, is_ready);
+        let entrance = self.load.open(format!("node {number}"), accesses, is_ready);
         let observer = Observer {
             number,
             node: node.clone(),
@@ -100,11 +124,27 @@ impl Environment {
         };
         let mut observer = JoinSet::from_iter([observer.run()]);
         observer.spawn(self.expectation.clone().watch(node.clone(), self.causes.clone()));
-        Ok(App { disk, started, kv, backups, entrance, load: self.load.clone(), observer })
+        Ok(App {
+            disk,
+            started,
+            kv,
+            is_port_open,
+            unused,
+            backups,
+            entrance,
+            load: self.load.clone(),
+            observer,
+        })
     }
 
     pub(crate) fn schedule_backups(&self, node: &Cluster, kv: &Kv, interval: Duration) -> Result<Runner> {
         Ok(node.schedule_backups(kv, Backups::new(&self.backups, interval).keep(backups::KEEP))?)
+    }
+
+    fn split_off_unused(&self, accesses: Vec<Access>) -> (Vec<Access>, Vec<Access>) {
+        accesses
+            .into_iter()
+            .partition(|access| access.service() != STORE || self.store.get() == StoreStage::Used)
     }
 
     fn is_busy(&self) -> impl Fn() -> bool + use<> {
@@ -115,7 +155,7 @@ impl Environment {
 
 impl World {
     /// Starts the old release and two remote clients, and lets them store some data.
-    pub(crate) async fn start(seed: u64, nodes: usize) -> Result<Self> {
+    pub(crate) async fn start(seed: u64, nodes: usize, store: StoreStage) -> Result<Self> {
         let load = Load::new(seed, CALL_PAUSE);
         let causes = Causes::default();
         let backups = tempfile::tempdir()?;
@@ -126,6 +166,7 @@ impl World {
             backups: backups.path().to_owned(),
             is_idle: Arc::default(),
             snapshot_load_time: Rc::default(),
+            store: Rc::new(Cell::new(store)),
         };
         // The first backup and the first writes can come before the start has returned.
         let restores = Restores::watch(environment.backups.clone(), load.clone(), seed);
@@ -134,7 +175,7 @@ impl World {
         // Without any latency, no call would be in flight when something happens.
         cluster.set_round_trip(ROUND_TRIP);
         for client in 0..2 {
-            let accesses = quorate_life_cycle::connect(&cluster.client())?;
+            let (accesses, _) = environment.split_off_unused(quorate_life_cycle::connect(&cluster.client())?);
             load.open(format!("client {client}"), accesses, environment.is_busy());
         }
         let rng = Rng::from_seed(seed).fork();
@@ -271,6 +312,20 @@ impl World {
         Ok(())
     }
 
+    /// Has the load call the added leaderless store, through each node and a new client. No node may stop
+    /// afterwards, because these entrances stay open.
+    pub(crate) fn use_added_store(&self) -> Result {
+        let (_, remote) =
+            self.environment.split_off_unused(quorate_life_cycle::connect(&self.cluster.client())?);
+        self.load.open("the store's client".to_owned(), remote, self.environment.is_busy());
+        for node in self.nodes() {
+            let accesses = self.cluster.app(node).unused.clone();
+            self.load.open(format!("the store on node {node}"), accesses, self.environment.is_busy());
+        }
+        self.environment.store.set(StoreStage::Used);
+        Ok(())
+    }
+
     /// Deploys a release on one node at a time.
     pub(crate) async fn roll(&mut self, nodes: Vec<usize>, release: Release) -> Result {
         for node in nodes {
@@ -278,6 +333,16 @@ impl World {
         }
         Ok(())
     }
+}
+
+/// Returns the switch that opens the port.
+fn add_port_check(node: &Cluster) -> Result<Arc<AtomicBool>> {
+    let is_open = Arc::<AtomicBool>::default();
+    let checked = Arc::clone(&is_open);
+    let check =
+        move || std::future::ready(checked.load(Ordering::Relaxed).then_some(()).ok_or("it is closed"));
+    node.add_check("port", PORT_CHECK_INTERVAL, check)?;
+    Ok(is_open)
 }
 
 /// Keeps a deployment's timeouts, which `TestCluster` shortens, and its need for `init`. Snapshots are frequent,
@@ -313,6 +378,8 @@ pub(crate) fn log_to_stdout() -> impl Sized {
 }
 
 pub(crate) const ROUND_TRIP: Duration = Duration::from_millis(4);
+/// It is short, so that it hides no service that is ready too early.
+const PORT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const TASK_LIMIT: Duration = Duration::from_secs(60);
 const FAULT_SURGE: Duration = Duration::from_millis(30);
 /// Long enough for the round trips of an ordinary stop.

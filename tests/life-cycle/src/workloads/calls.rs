@@ -1,4 +1,5 @@
-//! `Cluster::call`. A write asks one member after another, until a call ends otherwise than as not done.
+//! `Cluster::call` and `call_owner`. With the first, a write asks one member after another, until a call ends
+//! otherwise than as not done. With the second, a write is one call.
 //!
 //! The new release inserts a variant into the request. An old member must refuse that variant, and must not
 //! take it for another.
@@ -29,7 +30,8 @@ impl Service for Calls {
         } else {
             node.cluster.serve(NEW, move |_, request| async move { Ok(handle(own, request).await) })?;
         }
-        Ok(vec![Access::new(CALL, Caller { cluster: node.cluster.clone(), release: node.release })])
+        let caller = || Caller { cluster: node.cluster.clone(), release: node.release };
+        Ok(vec![Access::new(CALL, caller()), Access::new(ROUTED, Router(caller()))])
     }
 
     fn connect(&self, _: &Client) -> Result<Vec<Access>> {
@@ -112,6 +114,32 @@ impl Target for Caller {
     }
 }
 
+struct Router(Caller);
+
+#[async_trait]
+impl Target for Router {
+    async fn write(&self, key: &str, sequence: u64) -> Answer<()> {
+        let Caller { cluster, release } = &self.0;
+        // Each write has another key, so that all members get calls.
+        let key = format!("{key}/{sequence}");
+        let echo = NewRequest::Echo(sequence);
+        let text = match release {
+            Release::Old => cluster.call_owner(OLD, &key, &OldRequest::Echo(sequence)).await?,
+            Release::New | Release::Broken => cluster.call_owner(NEW, &key, &echo).await?,
+        };
+        if text.ends_with(&format!(" has answered {echo:?}")) {
+            Ok(())
+        } else {
+            Err(Failure::WrongAnswer(format!("{echo:?} to the owner of {key} got: {text}")))
+        }
+    }
+
+    async fn read(&self, _: &str) -> Answer<u64> {
+        Ok(0)
+    }
+}
+
 const CALL: Workload = Workload { name: "calls/echo", writes: Writes::Nothing, is_linearizable: false };
+const ROUTED: Workload = Workload { name: "calls/routed", ..CALL };
 const OLD: Rpc<OldRequest, String> = Rpc::named(ProtocolId::USER);
 const NEW: Rpc<NewRequest, String> = Rpc::named(ProtocolId::USER);

@@ -13,11 +13,17 @@ use crate::workload::{
     Access, Answer, Failure, Node, Release, Service, Target, Workload, Writes, highest, number,
 };
 
+/// The name of the leaderless store.
+pub const STORE: &str = "store";
+
 pub(super) struct Leaderless;
 
 #[async_trait]
 impl Service for Leaderless {
     async fn start(&self, node: &Node<'_>) -> Result<Vec<Access>> {
+        if !node.has_store {
+            return Ok(Vec::new());
+        }
         let mut keyspaces = vec![
             ("values", Keyspace::LAST_WRITER),
             ("sessions", Keyspace::LAST_WRITER),
@@ -32,7 +38,7 @@ impl Service for Leaderless {
             keyspaces.push(("carts", Keyspace::SET));
         }
         let keyspaces = keyspaces.into_iter().map(|(name, keyspace)| (KeyspaceId::from_name(name), keyspace));
-        let store = node.cluster.quorum("store", keyspaces.collect::<Vec<_>>()).await?;
+        let store = node.cluster.quorum(STORE, keyspaces.collect::<Vec<_>>()).await?;
         Ok(vec![
             Access::new(VALUE, store.last_writer_named("values")?),
             Access::new(SESSION, Sessions(store.last_writer_named("sessions")?)),

@@ -70,7 +70,7 @@ impl Model<'_> {
         node.equal("state", "ready")?;
         node.equal("reason", Value::Null)?;
         node.equal("zone", Value::Null)?;
-        node.equal("checks", json!([]))?;
+        node.equal("checks", json!([{ "name": "port", "passes": true }]))?;
         node.equal("release", env!("CARGO_PKG_VERSION"))?;
         node.equal("application_version", self.application_version())?;
         node.equal("safe_to_stop", self.fault_tolerance() > 0)?;
