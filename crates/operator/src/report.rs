@@ -22,6 +22,9 @@ pub struct NodeReport {
     /// The errors with which other nodes have stopped, by node. The previous release does not send it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub last_errors: BTreeMap<u64, LastError>,
+    /// Whether each of the application's checks passes, by name. The previous release does not send it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub checks: BTreeMap<String, bool>,
 }
 
 /// Why a node stops. It has no error text, because a decoder's error or a panic can quote users' data.
@@ -104,6 +107,12 @@ pub struct ServiceReport {
     /// it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command_type: Option<TypeNames>,
+    /// Whether the node is ready without it. The previous release does not send it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_optional: bool,
+    /// Whether it has stopped, and the node runs on. The previous release does not send it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_stopped: bool,
 }
 
 /// The names of the fields or variants of each struct and enum in a type. A variant with data ends in `(..)`.

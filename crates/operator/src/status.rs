@@ -63,6 +63,16 @@ pub struct NodeStatus {
     pub disk_used_bytes: Option<u64>,
     pub disk_free_bytes: Option<u64>,
     pub safe_to_stop: Option<bool>,
+    /// The previous release does not send it.
+    #[serde(default)]
+    pub checks: Vec<CheckStatus>,
+}
+
+/// One of the application's checks on one node.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct CheckStatus {
+    pub name: String,
+    pub passes: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -91,6 +101,9 @@ pub struct ServiceStatus {
     pub kind: String,
     /// False while it is being added or removed.
     pub required: bool,
+    /// Whether all nodes that run it are ready without it. The previous release does not send it.
+    #[serde(default)]
+    pub optional: bool,
     pub state: State,
     pub fault_tolerance: usize,
     pub committed_version: Option<u32>,

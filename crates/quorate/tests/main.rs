@@ -1,6 +1,7 @@
 //! The tests of `Cluster`, linked as one binary. A new test file needs a `mod` line here.
 
 mod agreement;
+mod application;
 mod backups;
 mod config;
 mod embedding;
@@ -22,6 +23,7 @@ mod procedures;
 mod rate_limits;
 mod reasons;
 mod routes;
+mod routing;
 mod services;
 mod settings;
 mod sharded;

@@ -18,6 +18,9 @@ pub(crate) enum Cause {
     Disk,
     Clock,
     Restore,
+    AwaitsInit,
+    /// A deploy has not given the service to all nodes yet.
+    PeerLacksService,
 }
 
 impl Cause {
@@ -32,6 +35,8 @@ impl Cause {
             Self::Disk => &["this node's disk", "check the disk"],
             Self::Clock => &["clock"],
             Self::Restore => &["restore"],
+            Self::AwaitsInit => &["`quorate-admin init`"],
+            Self::PeerLacksService => &["has not answered and may hold data"],
         }
     }
 }

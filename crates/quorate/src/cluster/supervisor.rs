@@ -10,9 +10,12 @@ use quorate_net::Endpoint;
 use quorate_transport::Registration;
 use tokio::time::{Instant, timeout};
 
+use super::checks::Checks;
 use super::handles::Handles;
 use super::lifecycle::{Lifecycle, StopOnDrop, Urgency};
 use super::node::{Resources, blocking};
+use super::readiness::Readiness;
+use super::ready_members::{self, Tracker};
 use super::registry::Registry;
 use super::status::{Board, Reporter, last_errors};
 use super::{Error, Event, ServiceStatus, Status, operator, stopping};
@@ -20,6 +23,7 @@ use super::{Error, Event, ServiceStatus, Status, operator, stopping};
 pub(super) struct Supervisor {
     pub(super) registry: Arc<Registry>,
     pub(super) handles: Arc<Handles>,
+    pub(super) checks: Arc<Checks>,
     pub(super) lifecycle: Lifecycle,
     pub(super) publisher: Publisher<Status, Event>,
     pub(super) resources: Arc<Resources>,
@@ -32,11 +36,12 @@ pub(super) struct Supervisor {
 /// The node's own protocols. They answer until this is dropped.
 pub(super) struct Answers {
     _peers: Option<Registration>,
+    _readiness: Option<Registration>,
     _operators: Option<Network>,
 }
 
 impl Supervisor {
-    pub(super) fn answer_calls(&self) -> Answers {
+    pub(super) fn answer_calls(&self, readiness: Readiness) -> Answers {
         let peers = stopping::answer_peers(&*self.resources.transport, self.lifecycle.clone());
         let operators = operator::serve(
             &self.resources.transport,
@@ -45,10 +50,16 @@ impl Supervisor {
             Arc::clone(&self.board),
             Arc::clone(&self.reporter),
         );
-        Answers { _peers: peers, _operators: operators }
+        let readiness = ready_members::answer_peers(&*self.resources.transport, readiness);
+        Answers { _peers: peers, _readiness: readiness, _operators: operators }
     }
 
-    pub(super) async fn run(self, answers: Answers, shutdown: ShutdownSignal) -> Result<(), Error> {
+    pub(super) async fn run(
+        self,
+        answers: Answers,
+        tracker: Tracker,
+        shutdown: ShutdownSignal,
+    ) -> Result<(), Error> {
         let _stop_on_drop = StopOnDrop(self.lifecycle.clone());
         // The jobs move as soon as a stop begins, while the application drains.
         let hand_jobs_over = async {
@@ -60,27 +71,33 @@ impl Supervisor {
             biased;
             failed = self.watch_services(&shutdown) => failed,
             never = hand_jobs_over => never,
+            never = tracker.run(&*self.resources.transport) => match never {},
             never = self.board.serve(&self.reporter, &*self.resources.transport) => match never {},
             never = self.reporter.last_errors.forget_at_restarts(self.resources.transport.events()) => match never {},
         };
 
         self.lifecycle.set_closing();
-        // The application's handlers may use the services, so they end first.
+        // The application's checks and handlers may use the services, so they end first.
+        self.checks.close().await;
         self.handles.drain_calls().await;
         self.handles.release_locks().await;
         self.lifecycle.set_drained();
         self.write_markers().await;
         // The services hand their leaderships over, and the rate limiters their buckets, so the endpoint
         // outlasts them.
+        let optional = self.registry.status().services.into_iter().filter(|service| service.is_optional);
+        let optional = Vec::from_iter(optional.map(|service| service.name));
         let mut stops = self.registry.close().await;
         self.handles.clear().await;
         let stopped = |(name, stop): (&String, &Stop)| ServiceStatus {
             name: name.clone(),
             health: Err(Unhealthy::stopped(stop)),
+            is_optional: optional.contains(name),
         };
         self.publisher.set_status(Status { services: stops.iter().map(stopped).collect() });
         // Report the service that has caused the stop, or else one that has failed during it.
         let failure = failed.and_then(|name| stops.remove_entry(&name));
+        stops.retain(|name, _| !optional.contains(name));
         let failure = failure.or_else(|| stops.into_iter().find(|(_, stop)| !matches!(stop, Stop::Shutdown)));
         if let Some((service, stop)) = &failure {
             let kind = last_errors::kind_of_stop(stop);
@@ -101,7 +118,8 @@ impl Supervisor {
         }
     }
 
-    /// Publishes the services' health until a shutdown, or until one has stopped. Returns that one's name.
+    /// Publishes the services' health until a shutdown, or until one that is not optional has stopped. Returns
+    /// that one's name.
     async fn watch_services(&self, shutdown: &ShutdownSignal) -> Option<String> {
         let mut last = Status::default();
         let mut log = HealthLog::default();
@@ -117,8 +135,9 @@ impl Supervisor {
             }
             self.reporter.observe(&status);
             self.publisher.set_status(status.clone());
-            let has_stopped =
-                |service: &&ServiceStatus| service.health.as_ref().is_err_and(Unhealthy::is_stopped);
+            let has_stopped = |service: &&ServiceStatus| {
+                !service.is_optional && service.health.as_ref().is_err_and(Unhealthy::is_stopped)
+            };
             if let Some(stopped) = status.services.iter().find(has_stopped) {
                 return Some(stopped.name.clone());
             }
@@ -163,6 +182,9 @@ impl HealthLog {
         }
         match &service.health {
             Ok(()) => tracing::info!(service = service.name, "the service is healthy"),
+            Err(reason) if service.is_optional && reason.is_stopped() => {
+                tracing::error!(service = service.name, %reason, "the optional service has stopped, and the node runs on");
+            }
             Err(reason) => tracing::info!(service = service.name, %reason, "the service is not healthy"),
         }
         self.last_lines.retain(|line| line.service.name != service.name);

@@ -70,6 +70,7 @@ impl Model<'_> {
         node.equal("state", "ready")?;
         node.equal("reason", Value::Null)?;
         node.equal("zone", Value::Null)?;
+        node.equal("checks", json!([{ "name": "port", "passes": true }]))?;
         node.equal("release", env!("CARGO_PKG_VERSION"))?;
         node.equal("application_version", self.application_version())?;
         node.equal("safe_to_stop", self.fault_tolerance() > 0)?;
@@ -100,6 +101,7 @@ impl Model<'_> {
         fields.equal("name", service.name)?;
         fields.equal("kind", service.kind)?;
         fields.equal("required", true)?;
+        fields.equal("optional", false)?;
         fields.equal("state", "healthy")?;
         fields.equal("fault_tolerance", self.fault_tolerance())?;
         fields.equal("committed_version", service.version)?;

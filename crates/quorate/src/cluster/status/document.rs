@@ -5,7 +5,8 @@ use std::time::SystemTime;
 
 use quorate_operator::report::{JobReport, JobResult};
 use quorate_operator::status::{
-    ClusterStatus, Finding, JobStatus, NodeStatus, ReplicaStatus, ServiceStatus, State, WorkStatus,
+    CheckStatus, ClusterStatus, Finding, JobStatus, NodeStatus, ReplicaStatus, ServiceStatus, State,
+    WorkStatus,
 };
 
 use super::assessment::{Assessment, Node, Service};
@@ -16,9 +17,12 @@ pub(super) fn of(survey: &Survey) -> ClusterStatus {
     let assessment = Assessment::of(survey);
     let findings = findings::of(&assessment);
     let serving = assessment.required().filter(|service| service.serves).count();
-    let state = if serving == 0 || serving < assessment.required().count() {
+    let is_down = |service: &&Service<'_>| !service.serves;
+    let down = Vec::from_iter(assessment.required().filter(is_down));
+    let state = if assessment.required().next().is_none() || down.iter().any(|service| !service.is_optional())
+    {
         State::Unavailable
-    } else if findings.iter().all(|finding| finding.warning) {
+    } else if down.is_empty() && findings.iter().all(|finding| finding.warning) {
         State::Healthy
     } else {
         State::Degraded
@@ -84,6 +88,10 @@ fn node(assessment: &Assessment<'_>, node: &Node<'_>) -> NodeStatus {
         disk_used_bytes: report.and_then(|report| report.disk_used_bytes),
         disk_free_bytes: report.and_then(|report| report.disk_free_bytes),
         safe_to_stop: assessment.is_safe_to_stop(node),
+        checks: node
+            .checks()
+            .map(|(name, passes)| CheckStatus { name: name.clone(), passes: *passes })
+            .collect(),
     }
 }
 
@@ -92,6 +100,7 @@ fn service(assessment: &Assessment<'_>, service: &Service<'_>) -> ServiceStatus 
         name: service.name.to_owned(),
         kind: service.kind.to_owned(),
         required: service.is_required,
+        optional: service.is_optional(),
         state: service.state(),
         fault_tolerance: service.fault_tolerance,
         committed_version: service.committed_version(),

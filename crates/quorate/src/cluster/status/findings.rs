@@ -15,6 +15,7 @@ enum Cause {
     Restoring,
     MajorityLost,
     NodeFailed,
+    ServiceStopped,
     NoMajority,
     DiskStalled,
     Damaged,
@@ -31,6 +32,7 @@ enum Cause {
     Starting,
     NoLeader,
     Unhealthy,
+    CheckFailing,
     Resizing,
     Recovering,
     // The rest are always warnings.

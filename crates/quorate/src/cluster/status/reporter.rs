@@ -15,11 +15,13 @@ use quorate_operator::report::{Fault, NodeReport, ServiceReport};
 use tokio::time::{Instant, timeout};
 
 use super::last_errors::LastErrors;
+use crate::cluster::checks::Checks;
 use crate::cluster::handles::Handles;
 use crate::cluster::kind::Kind;
 use crate::cluster::lifecycle::Lifecycle;
 use crate::cluster::node::blocking;
 use crate::cluster::operator::describe;
+use crate::cluster::readiness::Readiness;
 use crate::cluster::registry::Registry;
 use crate::cluster::volume::Volume;
 use crate::cluster::{Config, Status};
@@ -30,6 +32,7 @@ pub(in crate::cluster) struct Reporter {
     registry: Arc<Registry>,
     handles: Arc<Handles>,
     lifecycle: Lifecycle,
+    checks: Arc<Checks>,
     address: Option<String>,
     started: Instant,
     /// The services that have been healthy in this process.
@@ -49,9 +52,8 @@ struct Disk {
 impl Reporter {
     pub(in crate::cluster) fn new(
         config: Arc<Config>,
-        registry: Arc<Registry>,
+        Readiness { registry, lifecycle, checks }: Readiness,
         handles: Arc<Handles>,
-        lifecycle: Lifecycle,
         address: Option<String>,
     ) -> Self {
         let started = Instant::now();
@@ -61,6 +63,7 @@ impl Reporter {
             registry,
             handles,
             lifecycle,
+            checks,
             address,
             started,
             were_healthy: Mutex::default(),
@@ -101,6 +104,7 @@ impl Reporter {
             is_stopping: self.lifecycle.is_stopping() || self.registry.has_reserved_stop(),
             services,
             jobs,
+            checks: self.checks.results(),
             last_errors: self.last_errors.all(),
         }
     }
@@ -111,7 +115,11 @@ impl Reporter {
 
     async fn service(&self, description: ServiceDescription) -> ServiceReport {
         let ServiceDescription { name, kind, is_required, problem } = description;
-        let mut replica = match self.registry.service(&name) {
+        let own = self.registry.status().services.into_iter().find(|service| service.name == name);
+        let optional = own.filter(|service| service.is_optional);
+        let is_optional = optional.is_some();
+        let has_stopped = optional.is_some_and(|service| service.health.is_err_and(|why| why.is_stopped()));
+        let mut replica = match self.registry.service(&name).filter(|_| !has_stopped) {
             Some(service) => timeout(PART_TIMEOUT, service.report()).await.ok().and_then(Result::ok),
             None => None,
         };
@@ -123,7 +131,18 @@ impl Reporter {
         let is_added = !is_required && stage == Some(Stage::Forming) && !self.config.removing.contains(&name);
         let awaits_init = stage == Some(Stage::AwaitsInit);
         let command_type = self.handles.lock().command_types.get(&name).cloned();
-        ServiceReport { name, kind, is_required, problem, replica, is_added, awaits_init, command_type }
+        ServiceReport {
+            name,
+            kind,
+            is_required,
+            problem,
+            replica,
+            is_added,
+            awaits_init,
+            command_type,
+            is_optional,
+            has_stopped,
+        }
     }
 
     async fn disk(&self) -> Disk {
