@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use quorate_core::internal::with_sources;
 use quorate_core::{InvalidConfig, NodeId, Outcome};
 use quorate_driver::handle::Stop;
 use quorate_driver::init::InitError;
@@ -10,6 +11,7 @@ pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why a [`Cluster`](super::Cluster), one of its services or a [`Client`](super::Client) did not start, or
 /// has stopped.
+// `r#source` keeps thiserror from returning a cause that the text already gives.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -17,31 +19,31 @@ pub enum Error {
     #[error(transparent)]
     Config(#[from] InvalidConfig),
     /// A config file cannot be read, or is not TOML.
-    #[error("cannot load {}: {source}", path.display())]
+    #[error("cannot load {}: {}", path.display(), with_sources(.source.as_ref()))]
     #[non_exhaustive]
     File {
         /// The file.
         path: PathBuf,
         /// The cause.
-        source: BoxError,
+        r#source: BoxError,
     },
     /// The log, the transport, a service or another part did not start.
-    #[error("cannot start {part}: {source}")]
+    #[error("cannot start {part}: {}", with_sources(.source.as_ref()))]
     #[non_exhaustive]
     Start {
         /// The part, such as ``"the service `kv`"``.
         part: String,
         /// The part's own error.
-        source: BoxError,
+        r#source: BoxError,
     },
     /// A service has stopped, and with it the node.
-    #[error("the service `{service}` has stopped: {source}")]
+    #[error("the service `{service}` has stopped: {}", with_sources(.source))]
     #[non_exhaustive]
     Service {
         /// The service's name.
         service: String,
         /// Its reason.
-        source: Stop,
+        r#source: Stop,
     },
     /// The node has stopped.
     #[error(transparent)]
@@ -60,14 +62,14 @@ pub enum Error {
     #[error(transparent)]
     Init(#[from] InitError),
     /// The list of members is not available.
-    #[error("cannot list the members: {source}")]
+    #[error("cannot list the members: {}", with_sources(.source.as_ref()))]
     #[non_exhaustive]
     Members {
         /// The cause.
-        source: BoxError,
+        r#source: BoxError,
     },
     /// A service could not do its part of an operator's task, such as a backup.
-    #[error("cannot {task} the service `{service}`: {source}")]
+    #[error("cannot {task} the service `{service}`: {}", with_sources(.source.as_ref()))]
     #[non_exhaustive]
     Task {
         /// What the service was asked to do, such as `"verify"`.
@@ -75,18 +77,18 @@ pub enum Error {
         /// The service's name.
         service: String,
         /// The cause.
-        source: BoxError,
+        r#source: BoxError,
     },
     /// The log that the services share is damaged, or cannot be read.
-    #[error("cannot verify this node's log: {source}")]
+    #[error("cannot verify this node's log: {}", with_sources(.source.as_ref()))]
     #[non_exhaustive]
     Log {
         /// The cause.
-        source: BoxError,
+        r#source: BoxError,
     },
     /// The removal of a node has not finished in time. Some services may have removed the node. Repeat the
     /// call.
-    #[error("node {node} is not removed from the service `{service}` yet: {source}")]
+    #[error("node {node} is not removed from the service `{service}` yet: {}", with_sources(.source.as_ref()))]
     #[non_exhaustive]
     NotRemoved {
         /// The node that was to be removed.
@@ -94,16 +96,16 @@ pub enum Error {
         /// The first service that still has it.
         service: String,
         /// What that service waits for.
-        source: BoxError,
+        r#source: BoxError,
     },
     /// [`raise_replicas`](super::Cluster::raise_replicas) has not finished in time. Repeat the call.
-    #[error("the service `{service}` does not have all its replicas yet: {source}")]
+    #[error("the service `{service}` does not have all its replicas yet: {}", with_sources(.source.as_ref()))]
     #[non_exhaustive]
     NotRaised {
         /// The first service that lacks replicas.
         service: String,
         /// What that service waits for.
-        source: BoxError,
+        r#source: BoxError,
     },
 }
 

@@ -84,6 +84,7 @@ pub struct BackupFile {
 }
 
 /// Why a call of an [`Admin`](super::Admin) failed. Each call can be repeated.
+// `r#source` keeps thiserror from returning a cause that the text already gives.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AdminError {
@@ -107,7 +108,7 @@ pub enum AdminError {
         /// The file or directory.
         path: PathBuf,
         /// The cause.
-        source: io::Error,
+        r#source: io::Error,
     },
     /// Some nodes have no complete backup. The files that were written stay, and each is intact.
     #[error("the backup is incomplete, and {} of its files were written: {}", files.len(), list(problems))]

@@ -49,7 +49,7 @@ pub enum Error {
     },
     /// The request was rejected. Nothing was changed.
     #[error("request rejected with no effect: {0}")]
-    Refused(#[from] Refusal),
+    Refused(Refusal),
     /// The request is invalid. Nothing was sent.
     #[error("request rejected: invalid {field}: {reason}")]
     Invalid {
@@ -140,6 +140,12 @@ pub enum Error {
         /// Whether the coordinator's clock is the later one.
         is_ahead: bool,
     },
+}
+
+impl From<Refusal> for Error {
+    fn from(error: Refusal) -> Self {
+        Self::Refused(error)
+    }
 }
 
 impl Error {

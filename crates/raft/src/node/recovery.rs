@@ -171,6 +171,7 @@ fn new_cluster(
 }
 
 /// Why a call on a [`Backup`] or on a stopped node's storage failed.
+// `r#source` keeps thiserror from returning a cause that the text already gives.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecoveryError {
@@ -198,14 +199,14 @@ pub enum RecoveryError {
         /// The file.
         path: PathBuf,
         /// The operating system's error.
-        source: std::io::Error,
+        r#source: std::io::Error,
     },
     /// The operating system's random number generator failed.
     #[error("not done: the system's random number generator failed: {0}")]
     Random(String),
     /// The ID for [`clone_as`] is not that of a name, or the storage has it already.
     #[error("not cloned: {0}")]
-    Name(#[from] InvalidConfig),
+    Name(InvalidConfig),
     /// The state machine has failed [`Backup::check`].
     #[error("this program cannot take over the backup's state: {0}")]
     Incompatible(String),
@@ -221,6 +222,12 @@ pub enum RecoveryError {
         /// Why not.
         reason: &'static str,
     },
+}
+
+impl From<InvalidConfig> for RecoveryError {
+    fn from(error: InvalidConfig) -> Self {
+        Self::Name(error)
+    }
 }
 
 impl RecoveryError {

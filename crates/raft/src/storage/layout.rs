@@ -32,7 +32,13 @@ pub(super) enum LayoutError {
     #[error("invalid {0}")]
     Field(&'static str),
     #[error("invalid membership: {0}")]
-    Membership(#[from] WireError),
+    Membership(WireError),
+}
+
+impl From<WireError> for LayoutError {
+    fn from(error: WireError) -> Self {
+        Self::Membership(error)
+    }
 }
 
 impl From<TryGetError> for LayoutError {

@@ -42,7 +42,7 @@ pub enum ProposeError {
     },
     /// Not committed: the command failed to encode, or to decode from its own encoding.
     #[error("not committed: {0}")]
-    Encode(#[from] CommandError),
+    Encode(CommandError),
     /// Not committed, and never will be: another leader's entry took its place in the log.
     #[error("not committed: a new leader replaced the entry; it is safe to retry")]
     LeaderChanged,
@@ -139,6 +139,12 @@ pub enum ProposeError {
     /// Not committed: the replicas are in a [dispute](crate::manual::repair#disputes).
     #[error("not committed: {DISPUTE}")]
     Disputed,
+}
+
+impl From<CommandError> for ProposeError {
+    fn from(error: CommandError) -> Self {
+        Self::Encode(error)
+    }
 }
 
 /// The cause and the remedy, for errors and health checks.
@@ -239,10 +245,10 @@ impl ReadError {
 pub enum StartError {
     /// A setting is invalid, or does not fit the transport or the storage.
     #[error("the Raft node did not start: {0}")]
-    Config(#[from] InvalidConfig),
+    Config(InvalidConfig),
     /// The storage is empty, and an entry of [`Config::members`](crate::Config::members) cannot work.
     #[error("invalid Raft member list: {0}")]
-    UnusableAddress(#[from] UnusableAddress),
+    UnusableAddress(UnusableAddress),
     /// The transport cannot dial an address of the [`Seed`](crate::Seed).
     #[error("invalid Raft seed {address:?}: {reason}")]
     #[non_exhaustive]
@@ -270,6 +276,18 @@ pub enum StartError {
     /// A setting of the server for clients is invalid.
     #[error(transparent)]
     Server(InvalidConfig),
+}
+
+impl From<InvalidConfig> for StartError {
+    fn from(error: InvalidConfig) -> Self {
+        Self::Config(error)
+    }
+}
+
+impl From<UnusableAddress> for StartError {
+    fn from(error: UnusableAddress) -> Self {
+        Self::UnusableAddress(error)
+    }
 }
 
 impl StartError {

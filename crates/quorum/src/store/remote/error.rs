@@ -6,6 +6,7 @@ use quorate_transport::{Access, CallError};
 
 /// A failure that only a [`Client`](crate::client::Client) has. [`outcome`](Self::outcome) tells whether the
 /// operation may have taken effect.
+// `r#source` keeps thiserror from returning a cause that the text already gives.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
@@ -39,7 +40,7 @@ pub enum ClientError {
         /// The node.
         node: NodeId,
         /// The transport's error.
-        source: CallError,
+        r#source: CallError,
         /// Whether the operation may have taken effect. A read has none.
         outcome: Outcome,
     },
@@ -50,7 +51,7 @@ pub enum ClientError {
         /// The node.
         node: NodeId,
         /// What is wrong with the response.
-        source: WireError,
+        r#source: WireError,
     },
 }
 

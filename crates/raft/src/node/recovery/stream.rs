@@ -18,12 +18,13 @@ use crate::types::error::ReadError;
 use crate::types::identity::Instance;
 
 /// Why [`Node::backup_to`](crate::Node::backup_to) failed. A failed backup does not stop the node.
+// `r#source` keeps thiserror from returning a cause that the text already gives.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
     /// The node could not confirm that its state is current, or it has stopped.
     #[error("no backup was made: {0}")]
-    Read(#[from] ReadError),
+    Read(ReadError),
     /// The state machine returned an error or panicked while it wrote its snapshot.
     #[error("no backup was made: the state cannot be encoded ({0}); fix the state machine's snapshot")]
     Unencodable(String),
@@ -34,7 +35,7 @@ pub enum BackupError {
         /// The file.
         path: PathBuf,
         /// The operating system's error.
-        source: io::Error,
+        r#source: io::Error,
     },
     /// The log's directory could not hold the part of a state on disk that the backup's reader had yet to take.
     #[error(
@@ -43,8 +44,14 @@ pub enum BackupError {
     #[non_exhaustive]
     Buffer {
         /// The operating system's error.
-        source: io::Error,
+        r#source: io::Error,
     },
+}
+
+impl From<ReadError> for BackupError {
+    fn from(error: ReadError) -> Self {
+        Self::Read(error)
+    }
 }
 
 impl BackupError {

@@ -38,7 +38,7 @@ pub enum AdminError {
     InvalidAddress(NodeId),
     /// The transport cannot use an address of the change, a new member needs one, or a node is given two.
     #[error("not done: {0}")]
-    UnusableAddress(#[from] UnusableAddress),
+    UnusableAddress(UnusableAddress),
     /// This member already has the address.
     #[error("not done: node {0} already has that address; remove or move it in the same change")]
     AddressInUse(NodeId),
@@ -146,6 +146,12 @@ pub enum AdminError {
          backup, and repeat the call on the same node to continue"
     )]
     Interrupted,
+}
+
+impl From<UnusableAddress> for AdminError {
+    fn from(error: UnusableAddress) -> Self {
+        Self::UnusableAddress(error)
+    }
 }
 
 impl AdminError {
