@@ -122,6 +122,20 @@ fn a_jump_of_the_wall_clock_is_not_stored() {
     assert!(HybridClock::open_with(&path, &wall, config).unwrap().now().is_ok());
 }
 
+#[test]
+fn a_confirmed_leap_is_stored() {
+    let directory = tempdir().unwrap();
+    let path = directory.path().join("clock");
+    let wall = wall(START);
+    let clock = open(&path, &wall).unwrap();
+    wall.set(Time::from_millis(START + 2 * WEEK));
+    clock.confirm(clock.propose_leap(std::time::Duration::from_secs(1)));
+    let last = clock.now().unwrap();
+    drop(clock);
+    wall.set(Time::from_millis(START));
+    assert!(open(&path, &wall).unwrap().last() > last);
+}
+
 #[cfg(unix)]
 #[test]
 fn two_clocks_cannot_share_a_file() {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use quorate_core::internal::with_sources;
 use quorate_core::{HasOutcome, Outcome};
 
 use crate::StreamId;
@@ -14,7 +13,6 @@ type Source = Arc<dyn std::error::Error + Send + Sync>;
 
 /// An error from a store, a projection or an inbox. [`outcome`](Self::outcome) says whether a write took
 /// effect.
-// `r#source` keeps thiserror from returning a cause that the text already gives.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -50,15 +48,15 @@ pub enum Error {
 
     /// A value cannot be written as JSON and read back, such as a float that is NaN, or `Some(None)`.
     /// Nothing was stored.
-    #[error("cannot store a value that does not survive conversion to JSON and back: {}", with_sources(.source.as_ref()))]
+    #[error("cannot store a value that does not survive conversion to JSON and back: {source}")]
     #[non_exhaustive]
     Encode {
         /// The serde error.
-        r#source: Source,
+        source: Source,
     },
 
     /// A stored event does not fit the event type.
-    #[error("cannot decode event {version} of {stream}: {}", with_sources(.source.as_ref()))]
+    #[error("cannot decode event {version} of {stream}: {source}")]
     #[non_exhaustive]
     Decode {
         /// The stream.
@@ -66,7 +64,7 @@ pub enum Error {
         /// The event's number in its stream, from 1.
         version: u64,
         /// The serde or upcast error.
-        r#source: Source,
+        source: Source,
     },
 
     /// Stored data is missing, damaged, or was written by another program or a newer release. Nothing was
@@ -91,7 +89,7 @@ pub enum Error {
     /// A projection did not reach a position in time. The write that it waited for is still stored.
     #[error(
         "timed out waiting for position {position}: the projection is at {reached}{}",
-        .source.as_ref().map(|error| format!(" and is failing: {}", with_sources(error))).unwrap_or_default()
+        .source.as_ref().map(|error| format!(" and is failing: {error}")).unwrap_or_default()
     )]
     #[non_exhaustive]
     Timeout {
@@ -100,7 +98,7 @@ pub enum Error {
         /// The projection's position.
         reached: u64,
         /// The error that holds the projection up, if one is known.
-        r#source: Option<Source>,
+        source: Option<Source>,
     },
 
     /// The projector's task has ended. [`Handle::stopped`](crate::Handle::stopped) gives the reason.
@@ -111,11 +109,11 @@ pub enum Error {
     Stopped,
 
     /// A handler of the application failed. Its transaction was rolled back.
-    #[error("the handler failed, and nothing was changed: {}", with_sources(.source.as_ref()))]
+    #[error("the handler failed, and nothing was changed: {source}")]
     #[non_exhaustive]
     Handler {
         /// The handler's error.
-        r#source: Source,
+        source: Source,
     },
 
     /// The disk or quota is full. Reads still work, and writes work again once there is space.
@@ -127,13 +125,13 @@ pub enum Error {
     },
 
     /// The disk, database, server or broker failed or did not answer in time.
-    #[error("storage failed (outcome: {outcome}): {}", with_sources(.source.as_ref()))]
+    #[error("storage failed (outcome: {outcome}): {source}")]
     #[non_exhaustive]
     Storage {
         /// Whether the write may have taken effect.
         outcome: Outcome,
         /// The backend's error.
-        r#source: Source,
+        source: Source,
     },
 
     /// The store was [closed](crate::EventStore::close). Nothing was changed.

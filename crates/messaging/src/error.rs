@@ -1,7 +1,6 @@
 use std::sync::Arc;
 
 use quorate_core::Outcome;
-use quorate_core::internal::with_sources;
 
 /// Any error that can cross threads.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
@@ -9,7 +8,6 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a call failed. [`outcome`](Error::outcome) says whether it may have taken effect.
-// `r#source` keeps thiserror from returning a cause that the text already gives.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -80,25 +78,25 @@ pub enum Error {
     },
 
     /// [`Payload::encode`](crate::Payload::encode) failed.
-    #[error("cannot encode the message: {}", with_sources(.0.as_ref()))]
-    Encode(Arc<dyn std::error::Error + Send + Sync>),
+    #[error("cannot encode the message: {0}")]
+    Encode(#[source] Arc<dyn std::error::Error + Send + Sync>),
 
     /// The embedded broker cannot open its log, or has stopped after an I/O error.
-    #[error("message storage failed: {}", with_sources(.0.as_ref()))]
-    Storage(Arc<dyn std::error::Error + Send + Sync>),
+    #[error("message storage failed: {0}")]
+    Storage(#[source] Arc<dyn std::error::Error + Send + Sync>),
 
     /// The server did not answer in time. A later call may succeed.
-    #[error("the broker is unavailable (outcome: {outcome}): {}", with_sources(.source.as_ref()))]
+    #[error("the broker is unavailable (outcome: {outcome}): {source}")]
     Unavailable {
         /// Whether the request may have taken effect.
         outcome: Outcome,
         /// The last failure.
-        r#source: Arc<dyn std::error::Error + Send + Sync>,
+        source: Arc<dyn std::error::Error + Send + Sync>,
     },
 
     /// The server refused the request for a reason that has no variant of its own.
-    #[error("the broker refused the request: {}", with_sources(.0.as_ref()))]
-    Refused(Arc<dyn std::error::Error + Send + Sync>),
+    #[error("the broker refused the request: {0}")]
+    Refused(#[source] Arc<dyn std::error::Error + Send + Sync>),
 
     /// The broker cannot carry out this operation.
     #[error("this broker does not support `{operation}`; nothing was changed")]
@@ -134,6 +132,23 @@ impl Error {
 }
 
 quorate_core::impl_has_outcome!(Error);
+
+/// The messages of an error and of its sources, joined by colons.
+pub(crate) fn with_sources(error: &(dyn std::error::Error + 'static)) -> String {
+    /// Ends a chain that leads back to itself.
+    const SOURCES_MAX: usize = 32;
+
+    let mut text = error.to_string();
+    for source in std::iter::successors(error.source(), |error| error.source()).take(SOURCES_MAX) {
+        let message = source.to_string();
+        // Many errors repeat their source in their own message.
+        if !text.contains(&message) {
+            text.push_str(": ");
+            text.push_str(&message);
+        }
+    }
+    text
+}
 
 /// Fails with [`Error::Invalid`] unless `holds`.
 pub(crate) fn ensure(holds: bool, field: &'static str, reason: impl FnOnce() -> String) -> Result<()> {

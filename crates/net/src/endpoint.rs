@@ -283,7 +283,8 @@ impl Transport for Endpoint {
     }
 
     fn registry(&self) -> Option<&Registry> {
-        Some(&self.shared.services.registry)
+        // An endpoint that refuses its peers' calls refuses its own too.
+        (!*self.closing.borrow()).then_some(&self.shared.services.registry)
     }
 
     fn events(&self) -> PeerEvents {

@@ -25,6 +25,7 @@ use crate::source::{MonotonicSource, TimeSource};
 pub(super) struct BoundFile {
     path: PathBuf,
     since_write: MonotonicSource,
+    write_time: Duration,
     /// The rename replaces the file itself, so its lock would not last.
     _lock: File,
 }
@@ -47,19 +48,29 @@ impl BoundFile {
             Err(error) if error.kind() == ErrorKind::NotFound => None,
             Err(error) => return Err(error),
         };
-        Ok((Self { path, since_write: MonotonicSource::new(), _lock: lock }, bound))
+        Ok((
+            Self { path, since_write: MonotonicSource::new(), write_time: Duration::ZERO, _lock: lock },
+            bound,
+        ))
     }
 
     /// Replaces the bound durably. After a failure, the file has the old bound or the new one.
     pub(super) fn write(&mut self, bound: HybridStamp) -> io::Result<()> {
+        let began = self.idle_time();
         let partial = beside(&self.path, ".partial");
         let mut file = File::create(&partial)?;
         file.write_all(&encode(bound))?;
         file.sync_all()?;
         drop(file);
         rename_durably(&partial, &self.path)?;
+        self.write_time = self.idle_time().saturating_sub(began);
         self.since_write = MonotonicSource::new();
         Ok(())
+    }
+
+    /// How long the last write took.
+    pub(super) fn write_time(&self) -> Duration {
+        self.write_time
     }
 
     /// How long this process has run since it opened or last wrote the file.

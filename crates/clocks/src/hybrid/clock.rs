@@ -263,6 +263,10 @@ impl<S: TimeSource> HybridClock<S> {
     /// Raises the bound to a proposal that the caller has persisted. Confirming a lower proposal has no
     /// effect.
     pub fn confirm(&self, durable: BoundProposal) {
+        #[cfg(feature = "std")]
+        if let Some(file) = &self.file {
+            return self.store_proposal(file, durable.stamp);
+        }
         self.bound.fetch_max(durable.stamp.as_u64(), Ordering::AcqRel);
     }
 

@@ -2,9 +2,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use crate::broker::Settlement;
-use quorate_core::internal::with_sources;
-
-use crate::error::BoxError;
+use crate::error::{BoxError, with_sources};
 
 /// Why a handler failed. `?` converts any error to a failure that is retried with the group's backoff.
 ///

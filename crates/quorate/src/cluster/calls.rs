@@ -148,6 +148,11 @@ impl Transport for Loopback {
         }
     }
 
+    /// A call to this node goes through `call`, so it works on any transport and with any wrapper.
+    fn registry(&self) -> Option<&Registry> {
+        None
+    }
+
     fn register(
         &self,
         protocol: ProtocolId,

@@ -1,5 +1,6 @@
 //! A distributed limiter's settings, and the default size of its batches.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::{Checkable, InvalidConfig};
@@ -54,12 +55,29 @@ pub struct Config {
     /// whichever is more, but at most the share of 2 s. Any setting is capped at half the burst.
     #[cfg_attr(feature = "serde", serde(default))]
     pub batch_max: Option<u32>,
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(super) key_quotas: BTreeMap<Vec<u8>, Quota>,
 }
 
 impl Config {
     /// Returns the default settings for a quota.
     pub fn new(quota: Quota) -> Self {
-        Self { quota, deadline: default_deadline(), keys: default_keys(), batch_max: None }
+        Self {
+            quota,
+            deadline: default_deadline(),
+            keys: default_keys(),
+            batch_max: None,
+            key_quotas: BTreeMap::new(),
+        }
+    }
+
+    /// Gives `key` a quota of its own from the limiter's start, before the key's bucket arrives from the other
+    /// nodes. [`DistributedLimiter::set_key_quota`](super::DistributedLimiter::set_key_quota) changes that quota
+    /// later. For a `u64` key, pass its little-endian bytes.
+    #[must_use]
+    pub fn with_key_quota(mut self, key: impl AsRef<[u8]>, quota: Quota) -> Self {
+        self.key_quotas.insert(key.as_ref().to_vec(), quota);
+        self
     }
 
     /// How long a request waits for its answer. It outlasts a check, so that a slow node is not taken for a
@@ -99,6 +117,12 @@ impl Checkable for Config {
         Ok(ConfigError::first([
             ("deadline", self.deadline.into(), "1 ms to 10 s", deadlines.contains(&self.deadline)),
             ("keys", self.keys.into(), "1 to 2^28", (1..=1 << 28).contains(&self.keys)),
+            (
+                "keys",
+                self.keys.into(),
+                "at least the number of key quotas",
+                self.keys >= self.key_quotas.len(),
+            ),
             ("batch_max", batch_max.into(), "0 to 2^24", batch_max <= BATCH_MAX),
         ])?)
     }

@@ -82,7 +82,7 @@ impl DistributedLimiter {
     /// changes that quota.
     ///
     /// Call it on each member, because the quota that the key's owner knows applies. Nothing is stored or sent,
-    /// so call it again at each start, directly after [`Limiters::limiter`].
+    /// so give a new limiter the current quotas with [`Config::with_key_quota`].
     ///
     /// The key keeps its number of used permits, up to the new burst. So a larger burst is available at once.
     /// Setting the same quota again changes nothing.
@@ -218,7 +218,11 @@ impl Limiter {
         members: Arc<Members>,
         calls: mpsc::UnboundedSender<Call>,
     ) -> Arc<Self> {
-        let state = Mutex::new(State::new(config.clone(), members));
+        let mut state = State::new(config.clone(), members);
+        for (key, quota) in &config.key_quotas {
+            state.set_quota(Time::ZERO, LimiterKey::hash(&key[..], id), *quota);
+        }
+        let state = Mutex::new(state);
         let clock = TokioClock::at(Time::ZERO);
         let limiter = Arc::new(Self {
             name: name.to_owned(),

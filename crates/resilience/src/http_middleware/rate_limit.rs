@@ -48,6 +48,9 @@ struct Limits {
     exempt_networks: Vec<Networks>,
     /// Set if responses get quota headers.
     policy: Option<Policy>,
+    /// The limiter of the distributed layer that was made from this one.
+    #[cfg(feature = "distributed")]
+    distributed: Arc<std::sync::OnceLock<crate::distributed::DistributedLimiter>>,
 }
 
 /// Finds a request's client, or `None` if its peer address is missing. It takes the seed of the limiter's
@@ -197,8 +200,8 @@ impl RateLimitLayer {
     /// Gives a client a quota of its own, such as its tenant's plan, while the layer is in use. Keep a clone of
     /// the layer for this. [`KeyedLimiter::set_key_quota`] has the details.
     ///
-    /// `key` is the text or bytes of a [`per_key`](Self::per_key) layer, or the [`IpPrefix::of`] an address. For
-    /// a distributed layer, set the quota on its `DistributedLimiter` instead.
+    /// `key` is the text or bytes of a [`per_key`](Self::per_key) layer, or the [`IpPrefix::of`] an address. Once
+    /// the layer is distributed, the call also sets the quota in this node's `DistributedLimiter`.
     ///
     /// ```
     /// use quorate_resilience::http_middleware::RateLimitLayer;
@@ -216,11 +219,19 @@ impl RateLimitLayer {
     /// [`ConfigError`] if as many clients have their own quota as the layer's [capacity](Self::with_capacity).
     #[doc(alias("plan", "tier", "override"))]
     pub fn set_key_quota<K: LimiterKey + ?Sized>(&self, key: &K, quota: Quota) -> Result<(), ConfigError> {
+        #[cfg(feature = "distributed")]
+        if let Some(distributed) = self.0.distributed.get() {
+            distributed.set_key_quota(key, quota)?;
+        }
         self.0.limiter.set_key_quota(TokioClock::new().now(), key, quota)
     }
 
     /// Returns a client to the layer's quota.
     pub fn remove_key_quota<K: LimiterKey + ?Sized>(&self, key: &K) {
+        #[cfg(feature = "distributed")]
+        if let Some(distributed) = self.0.distributed.get() {
+            distributed.remove_key_quota(key);
+        }
         self.0.limiter.remove_key_quota(TokioClock::new().now(), key);
     }
 
@@ -231,6 +242,8 @@ impl RateLimitLayer {
             exemptions: Vec::new(),
             exempt_networks: Vec::new(),
             policy: None,
+            #[cfg(feature = "distributed")]
+            distributed: Arc::default(),
         }))
     }
 

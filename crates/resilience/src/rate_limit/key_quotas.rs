@@ -22,6 +22,11 @@ impl KeyQuotas {
         Self { shards: OnceLock::new(), count: AtomicUsize::new(0), capacity }
     }
 
+    #[cfg(all(feature = "http", feature = "distributed"))]
+    pub(super) fn is_empty(&self) -> bool {
+        self.count.load(Ordering::Relaxed) == 0
+    }
+
     /// Runs `work` on the key's own limiter, if it has one.
     #[inline]
     pub(super) fn with<T>(&self, hash: u64, work: impl FnOnce(&RateLimiter) -> T) -> Option<T> {

@@ -243,6 +243,11 @@ impl KeyedLimiter {
         });
     }
 
+    #[cfg(all(feature = "http", feature = "distributed"))]
+    pub(crate) fn has_key_quotas(&self) -> bool {
+        !self.key_quotas.is_empty()
+    }
+
     /// Changes the quota of all keys that have none of their own, while the limiter is in use. This scans the
     /// whole table.
     ///

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use quorate_resilience::distributed::{Config, DistributedLimiter, Handle};
+use quorate_resilience::distributed::{Config, DistributedLimiter, Handle, Limiters};
 use quorate_resilience::rate_limit::Quota;
 use tokio::time::sleep;
 
-use super::{Fleet, KEY};
+use super::{Fleet, KEY, NODES};
 use crate::fixture::SECOND;
 
 fn per_day(permits: u32) -> Quota {
@@ -108,4 +108,19 @@ async fn the_own_quotas_are_bounded() {
     assert_eq!(limiter.set_key_quota("second", per_day(6)).unwrap_err().field, "keys");
     limiter.remove_key_quota("first");
     limiter.set_key_quota("second", per_day(6)).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_of_the_owner_renews_no_plan_that_is_in_the_config() {
+    let config = Config::new(per_day(5)).with_key_quota(KEY, per_day(40));
+    let mut fleet = Fleet::new(config.clone());
+    fleet.ready().await;
+    assert_eq!(admitted(&fleet.limiters, KEY, 30).await, 30);
+    let owner = fleet.owner();
+    fleet.limiters[owner].limiters().shutdown().await;
+    let restarted = Limiters::start(fleet.links[owner].clone(), NODES).unwrap();
+    fleet.limiters[owner] = restarted.limiter("api", config).unwrap();
+    restarted.ready().await;
+    sleep(5 * SECOND).await;
+    assert_eq!(admitted(&fleet.limiters, KEY, 100).await, 10);
 }

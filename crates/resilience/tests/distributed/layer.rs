@@ -91,3 +91,17 @@ async fn the_local_and_the_distributed_layer_apply_and_report_the_plan_of_a_clie
         assert_eq!(send(app, "/", "bob").await.headers()["ratelimit"], "\"1-per-60s\";r=0;t=60");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_plan_on_the_layer_reaches_its_distributed_limiter_or_is_refused() {
+    let free = Quota::new(1, 60 * SECOND, 1).unwrap();
+    let fleet = Fleet::new(free);
+    fleet.ready().await;
+    let limiter = &fleet.limiters[fleet.owner()];
+    let layer = RateLimitLayer::per_key(free, |request| request.headers.get("x-user").cloned());
+    layer.clone().distributed(limiter.clone()).unwrap();
+    layer.set_key_quota(KEY, Quota::new(2, 60 * SECOND, 2).unwrap()).unwrap();
+    limiter.check(KEY).await.unwrap();
+    limiter.check(KEY).await.unwrap();
+    assert_eq!(layer.distributed(limiter.clone()).unwrap_err().field(), "key quotas");
+}

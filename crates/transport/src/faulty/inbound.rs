@@ -22,6 +22,10 @@ impl Inbound {
 
     fn is_cut(&self, from: NodeId, way: fn(Cut) -> bool) -> bool {
         let Some(shared) = self.shared.upgrade() else { return false };
+        // A node's call to itself crosses no link.
+        if from == shared.inner.local().node {
+            return false;
+        }
         let mut state = shared.lock();
         let cut = way(state.faults_of(from).cut);
         state.counts.lost += u64::from(cut);

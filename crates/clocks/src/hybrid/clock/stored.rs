@@ -35,7 +35,8 @@ impl HybridClock<WallSource> {
     ///
     /// # Cost
     ///
-    /// A bound lasts for half of [`HybridConfig::drift_max`], which is 250 ms by default, and at most for 1 s.
+    /// A bound lasts for half of [`HybridConfig::drift_max`], which is 250 ms by default. On a slow disk it
+    /// lasts for twice the time of a write, and it never lasts for more than 1 s.
     /// The call of [`now`](Self::now) or [`receive`](Self::receive) that reaches the bound stores the next one.
     /// That call, and any concurrent one, blocks its thread for two syncs. An idle clock writes nothing.
     ///
@@ -46,7 +47,7 @@ impl HybridClock<WallSource> {
     ///
     /// The file cannot be read or written, is damaged, or is in use by another clock. Or the wall clock is more
     /// than [`HybridConfig::leap_max`] past the bound, which is a week by default. If the clock really was unused
-    /// for that long, give [`open_with`](Self::open_with) a larger `leap_max`.
+    /// for that long, delete the file, or give [`open_with`](Self::open_with) a larger `leap_max`.
     #[doc(alias("persistent", "restart"))]
     pub fn open(path: impl AsRef<Path>) -> io::Result<Self> {
         Self::open_with(path, WallSource::new(), HybridConfig::default())
@@ -67,7 +68,7 @@ impl<S: TimeSource> HybridClock<S> {
         let (mut file, stored) = BoundFile::open(path).map_err(failed)?;
         let clock = Self::durable(source, config, stored);
         let wall = clock.wall();
-        clock.check_leap(wall, Duration::ZERO).map_err(io::Error::other).map_err(failed)?;
+        clock.check_leap(wall, Duration::ZERO).map_err(|_| failed(io::Error::other(LEAP)))?;
         // A disk that cannot be written must fail the start, not the first request.
         clock.store_bound(&mut file, wall).map_err(failed)?;
         Ok(Self { file: Some(Mutex::new(file)), ..clock })
@@ -80,14 +81,26 @@ impl<S: TimeSource> HybridClock<S> {
             return Ok(());
         }
         // The bound falls behind while the clock is idle, which is no jump of the wall clock.
-        self.check_leap(self.wall(), file.idle_time())?;
-        self.store_bound(&mut file, floor).map_err(|error| Error::BoundNotStored { kind: error.kind() })
+        let wall = self.wall();
+        self.check_leap(wall, file.idle_time())?;
+        self.store_bound(&mut file, floor.max(wall))
+            .map_err(|error| Error::BoundNotStored { kind: error.kind() })
+    }
+
+    /// Stores a bound that the caller has proposed. After a failure, the next timestamp tries again.
+    pub(super) fn store_proposal(&self, file: &Mutex<BoundFile>, bound: HybridStamp) {
+        let mut file = file.lock().unwrap_or_else(PoisonError::into_inner);
+        if bound > self.bound() && file.write(bound).is_ok() {
+            self.bound.fetch_max(bound.as_u64(), Ordering::AcqRel);
+        }
     }
 
     /// `floor` is the wall clock or a received timestamp. Counting from it, and not from the last timestamp,
     /// keeps quick restarts from adding up their leads.
     fn store_bound(&self, file: &mut BoundFile, floor: u64) -> io::Result<()> {
-        let ahead = (self.drift / 2).min(stamp_distance(AHEAD_MAX));
+        // A bound that runs out while it is written would make each call wait for the disk.
+        let ahead =
+            (self.drift / 2).max(stamp_distance(2 * file.write_time())).min(stamp_distance(AHEAD_MAX));
         let least = floor.max(self.bound.load(Ordering::Acquire)).saturating_add(AHEAD_MIN);
         let bound = floor.saturating_add(ahead).max(least).min(u64::MAX - 1);
         file.write(HybridStamp::from_u64(bound))?;
@@ -97,3 +110,5 @@ impl<S: TimeSource> HybridClock<S> {
 }
 
 const AHEAD_MAX: Duration = Duration::from_secs(1);
+const LEAP: &str = "the wall clock is more than `leap_max` past the stored bound; correct the wall clock or, if it is \
+                    right, delete the file or raise `leap_max`";

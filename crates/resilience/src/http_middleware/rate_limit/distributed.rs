@@ -40,7 +40,8 @@ impl RateLimitLayer {
     ///
     /// # Errors
     ///
-    /// [`InvalidConfig`] if the layer and the limiter have different quotas.
+    /// [`InvalidConfig`] if the layer and the limiter have different quotas, or a client of the layer already has
+    /// its own.
     pub fn distributed(
         self,
         limiter: DistributedLimiter,
@@ -50,6 +51,12 @@ impl RateLimitLayer {
             let allowed = format!("the limiter's, {}", limiter.quota());
             return Err(InvalidConfig::new("quota", format_args!("{quota}"), allowed));
         }
+        if self.0.limiter.has_key_quotas() {
+            let reason =
+                "the limiter would not know the layer's; give them to `distributed::Config::with_key_quota`";
+            return Err(InvalidConfig::conflict("key quotas", reason));
+        }
+        self.0.distributed.get_or_init(|| limiter.clone());
         Ok(DistributedRateLimitLayer { layer: self, limiter })
     }
 }
