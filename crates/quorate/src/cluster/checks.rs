@@ -21,7 +21,8 @@ impl Cluster {
     /// Adds a named check of the application's own, such as of its port or its database. The node is
     /// [ready](crate::cluster#readiness) only while the latest run of each check has succeeded.
     ///
-    /// The node runs `check` at once, and then once in each `interval` until it stops. A run fails if it returns
+    /// The node runs `check` at once, and then once in each `interval` until it stops. Until the first success, it
+    /// runs the check at least once a second. The check must not block its thread; use `spawn_blocking` for that. A run fails if it returns
     /// an error, panics, or has not ended when the next is due. The status and `/ready` name a failing check.
     /// Only the log has its error, which may quote a password.
     ///
@@ -115,6 +116,7 @@ impl Checks {
 
 async fn repeat(checks: Weak<Checks>, name: String, interval: Duration, mut check: Check) {
     let mut has_passed = None;
+    let mut has_ever_passed = false;
     loop {
         let next = Instant::now() + interval;
         let run = AssertUnwindSafe(async { check().await }).catch_unwind();
@@ -134,10 +136,13 @@ async fn repeat(checks: Weak<Checks>, name: String, interval: Duration, mut chec
             let Some(checks) = checks.upgrade() else { return };
             checks.lock().results.insert(name.clone(), passes);
         }
-        sleep_until(next).await;
+        has_ever_passed |= passes;
+        sleep_until(if has_ever_passed { next } else { next.min(Instant::now() + STARTING_INTERVAL) }).await;
     }
 }
 
+/// The first run often comes before the application has bound its port.
+const STARTING_INTERVAL: Duration = Duration::from_secs(1);
 /// Each check is in each report of the node.
 const CHECKS_MAX: usize = 64;
 const INTERVALS: std::ops::RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(3600);

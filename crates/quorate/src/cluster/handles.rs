@@ -19,8 +19,8 @@ use super::{Cluster, Error};
 
 /// # Leader and members
 ///
-/// Each Raft service has its own leader and its own list of members. These methods report on the first that
-/// the program has started with `kv`, `raft`, `state_machine` or `discovery`. For another service, ask its
+/// Each Raft service has its own leader and its own list of members. These methods report on the first running one
+/// that the program has started with `kv`, `raft`, `state_machine` or `discovery`. For another service, ask its
 /// own handle.
 impl Cluster {
     /// The leader, as far as this node knows. It is `None` during an election, and without a running Raft
@@ -68,11 +68,16 @@ impl Cluster {
 
 /// A Raft node without the type of its state machine.
 pub(super) trait Group: Send + Sync {
+    fn has_stopped(&self) -> bool;
     fn leader(&self) -> Option<NodeId>;
     fn members(&self) -> BoxFuture<'_, Result<Members, AdminError>>;
 }
 
 impl<S: StateMachine> Group for Node<S> {
+    fn has_stopped(&self) -> bool {
+        super::Handle::health(self).is_err_and(|why| why.is_stopped())
+    }
+
     fn leader(&self) -> Option<NodeId> {
         self.status().leader
     }
@@ -87,7 +92,8 @@ pub(super) struct Handles(Mutex<State>);
 
 #[derive(Default)]
 pub(super) struct State {
-    pub(super) first_group: Option<Arc<dyn Group>>,
+    /// In the order of their starts.
+    pub(super) groups: Vec<Arc<dyn Group>>,
     #[cfg(feature = "resilience-distributed")]
     pub(super) rate_limit_groups: Vec<super::rate_limits::OfferedGroup>,
     /// By service.
@@ -108,7 +114,7 @@ pub(super) struct State {
 
 impl Handles {
     pub(super) fn add_raft<S: StateMachine>(&self, node: &Node<S>) {
-        self.lock().first_group.get_or_insert_with(|| Arc::new(node.clone()));
+        self.lock().groups.push(Arc::new(node.clone()));
     }
 
     #[cfg(feature = "kv-redb")]
@@ -151,7 +157,8 @@ impl Handles {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// An optional service may have stopped.
     fn first_group(&self) -> Option<Arc<dyn Group>> {
-        self.lock().first_group.clone()
+        self.lock().groups.iter().find(|group| !group.has_stopped()).cloned()
     }
 }

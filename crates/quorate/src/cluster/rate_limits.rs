@@ -100,7 +100,7 @@ impl Cluster {
             return Ok(running.limiters.clone());
         }
         // The node may have stopped while it listed the members.
-        if handles.first_group.is_none() {
+        if handles.groups.is_empty() {
             return Err(Error::Stopping);
         }
         let limiters = Limiters::start(transport, Vec::<NodeId>::new())
@@ -162,7 +162,7 @@ async fn follow_members(
 /// The members of the first service that has any. A service that awaits `init` has none.
 async fn followed_members(handles: &Handles) -> Result<Option<Members>, AdminError> {
     let groups = handles.lock().rate_limit_groups.clone();
-    for offered in groups {
+    for offered in groups.iter().filter(|offered| !offered.group.has_stopped()) {
         let members = offered.group.members().await?;
         if !members.nodes.is_empty() {
             return Ok(Some(members));

@@ -287,6 +287,12 @@ impl Registry {
         if entries.is_empty() {
             return Err(Unhealthy::new(self.why_no_required_service()));
         }
+        // Optional services alone must not make a node ready while it has yet to start its other services.
+        if entries.iter().all(|(_, entry)| entry.is_optional) {
+            if let Some(name) = self.unstarted().keys().next() {
+                return Err(Unhealthy::new(format!("{name}: it has not been started")));
+            }
+        }
         let mut problems = Vec::new();
         let mut has_stopped = false;
         for (name, entry) in entries.iter().filter(|(_, entry)| !entry.is_optional) {

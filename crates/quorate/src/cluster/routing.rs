@@ -9,6 +9,7 @@ use quorate_core::{NodeId, Outcome};
 use quorate_driver::handle::Watch;
 use quorate_driver::simulation::in_order;
 use quorate_ring::hashing::KeyHash;
+use quorate_transport::backend::Registry;
 use quorate_transport::error::{Reason, RegisterError, RpcError};
 use quorate_transport::{
     CallError, Handler, Message, NodeIdentity, ProtocolId, Registration, Rpc, SendError, Transport,
@@ -151,6 +152,11 @@ impl Transport for Route {
             }
         }
         Err(refusal.unwrap_or(CallError::DeadlineExceeded { sent: false }))
+    }
+
+    /// The call names this node, but must reach the key's owner.
+    fn registry(&self) -> Option<&Registry> {
+        None
     }
 
     fn register(

@@ -9,6 +9,7 @@ use quorate_storage::internal::driver::stop_checks::Redundancy;
 use super::Node;
 use crate::types::level::Level;
 use crate::types::view::Member;
+use crate::types::view::Member;
 
 impl Node {
     /// Tells the node which peers have passed the driver's last probe. An idle node has no other sign that a
@@ -49,9 +50,17 @@ impl Node {
         }
     }
 
-    /// Whether this node and the peers that have passed the driver's last probe are a majority of the members.
-    pub(crate) fn has_working_majority(&self) -> bool {
-        self.is_majority(|node| !self.cx.unconfirmed.contains(&node))
+    /// Whether this node and the peers that have passed the driver's last probe are a majority of the members,
+    /// and of the next members during a change. For a local level, only this node's zone counts.
+    pub(crate) fn has_working_majority(&self, level: Option<Level>) -> bool {
+        let zone = self.cx.zone();
+        let counts = |member: &&Member| !level.is_some_and(|level| level.is_local()) || member.zone == zone;
+        let has_majority = |members: &[Member]| {
+            let members = members.iter().filter(counts);
+            let working = members.clone().filter(|member| !self.cx.unconfirmed.contains(&member.node));
+            working.count() > members.count() / 2
+        };
+        has_majority(&self.cx.view.members) && self.cx.view.next.as_deref().is_none_or(has_majority)
     }
 
     fn is_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {

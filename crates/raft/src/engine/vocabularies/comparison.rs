@@ -30,7 +30,7 @@ impl Comparison<'_> {
             let mut aliases = aliases(&member.shapes, field);
             aliases.any(|alias| !is_needed(alias) || own.contains(&Misfit::AbsentField(alias.clone())))
         };
-        found.difference(&own).find_map(|misfit| match misfit {
+        found.difference(own).find_map(|misfit| match misfit {
             Misfit::UnknownVariant(name) => Some(format!("their program lacks the variant `{name}`")),
             Misfit::UnknownContent(name) => {
                 Some(format!("their program has no data in the variant `{name}`"))

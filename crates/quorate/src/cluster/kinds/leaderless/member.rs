@@ -115,7 +115,7 @@ impl Service for Leaderless {
 
     async fn can_outlast_stop(&self) -> bool {
         let view = self.store.view();
-        !self.is_needed(&view) || self.may_leave(&view, self.node)
+        self.has_formed() && (!self.is_needed(&view) || self.may_leave(&view, self.node))
     }
 
     /// The node leaves the store, and joins it again at its next start.
