@@ -345,6 +345,7 @@ impl Core for Node {
             self.settle();
         }
         self.cx.reserve_versions();
+        self.replica.cover_older_records(&mut self.cx);
         self.cx.backlog.note_writes(&self.cx.outbox, self.cx.now);
     }
 

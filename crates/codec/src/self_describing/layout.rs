@@ -290,6 +290,10 @@ impl<'de> MapAccess<'de> for Child<'_> {
     type Error = Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        // A hand-written visitor may ask for a map's key and value in turn.
+        if self.node.kind == Kind::Map && self.number == 1 && self.probe.fill == Fill::AnyType {
+            return self.once().and_then(|_| seed.deserialize(Filler::default())).map(Some);
+        }
         let probe = self.once()?;
         match self.node.names.get(self.number) {
             Some(name) => {

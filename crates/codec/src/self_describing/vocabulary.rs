@@ -58,6 +58,8 @@ pub(super) fn describe(probe: Probe) -> Vec<Shape> {
         let ids = std::mem::take(&mut shape.field_ids);
         shape.field_ids =
             ids.iter().map(|id| ids.iter().take_while(|other| *other != id).count() as u32).collect();
+        // Whether serde needs a hidden field can depend on another field's value, as with `tag` and `content`.
+        shape.required.retain(|number| shape.children.get(*number as usize) != Some(&ANY));
         shape.required = shape
             .required
             .iter()
@@ -102,6 +104,10 @@ fn shape_of(probe: Probe, path: &[usize], node: Node) -> Option<Shape> {
 /// the search ends at one for which no value can be made up.
 fn required_fields(probe: Probe, path: &[usize], node: Node) -> Vec<u32> {
     let mut given = Vec::new();
+    // A type may panic on a made-up value.
+    if cfg!(panic = "abort") {
+        return Vec::new();
+    }
     while let Some(missing) = probe(&[path, &[ASK_FOR_MISSING], &given].concat()).missing_field {
         match node.names.iter().position(|name| *name == missing) {
             Some(number) if !given.contains(&number) => given.push(number),
@@ -224,8 +230,8 @@ impl<'a> Walk<'a> {
         let Some(content) = self.variant(shape, name) else { return };
         let is_read = match content.kind {
             ShapeKind::Struct => content.required.is_empty(),
-            ShapeKind::Scalar(_) | ShapeKind::Sequence | ShapeKind::Map => false,
-            _ => true,
+            ShapeKind::Unit | ShapeKind::Any => true,
+            _ => false,
         };
         if !is_read {
             self.misfits.insert(Misfit::WrongType(name.into()));
@@ -241,8 +247,8 @@ impl<'a> Walk<'a> {
             self.value(element)?;
             number += 1;
         }
-        // A shorter tuple may fit, because its last elements can have defaults.
-        if shape.is_some_and(|tuple| tuple.children.len() > 1 && number > tuple.children.len()) {
+        // A tuple's defaults are not known, so a shorter tuple counts as a misfit too.
+        if shape.is_some_and(|tuple| tuple.children.len() > 1 && number != tuple.children.len()) {
             self.misfits.insert(Misfit::WrongType(self.place.into()));
         }
         Ok(())

@@ -386,9 +386,9 @@ fn an_author_and_a_vocabulary_are_frozen() {
     let bare = b"\x02\0\0\0\x03\x01\0\0\0\x02\0\0\0id\x01\0\0\0\x01\0\0\0\x02\0\0\0\0\0\0\0\0\0\0\0";
     let id = b"\x0F\0\0\0\0\0\0\0\0\0\0\0\0";
     assert_eq!(vocabulary.to_bytes(), [&head[..], bare, id].concat());
-    assert!(!vocabulary.may_hide_scalars());
+    assert!(!vocabulary.hides_scalars());
     let released = b"\x01\0\0\0\x03\x01\0\0\0\x02\0\0\0id\x01\0\0\0\xFF\xFF\xFF\xFF\x01\0\0\0\0\0\0\0";
-    assert!(Vocabulary::from_bytes(&[&head[..], released].concat()).unwrap().may_hide_scalars());
+    assert!(Vocabulary::from_bytes(&[&head[..], released].concat()).unwrap().hides_scalars());
     assert_eq!(Vocabulary::from_bytes(&vocabulary.to_bytes()), Ok(vocabulary));
 }
 

@@ -25,6 +25,7 @@ enum Data {
     Number(u8),
     Named { id: u8 },
     Optional { id: Option<u8> },
+    Maybe(Option<u8>),
 }
 
 #[track_caller]
@@ -79,10 +80,23 @@ fn for_options_collections_and_variants() {
     assert_each_type_agrees(Some(300_u32));
     assert_each_type_agrees(vec![Some(1_u8), None]);
     assert_each_type_agrees(vec![1_u32, 300]);
-    for name in ["Bare", "Number", "Named", "Optional"] {
+    for name in ["Bare", "Number", "Named", "Optional", "Maybe"] {
         assert_each_type_agrees(name);
     }
     assert_agrees::<(u8, u8)>(&encode(&(1, 2, 3)));
+    assert_agrees::<(u8, u8, u8)>(&encode(&(1, 2)));
+}
+
+#[test]
+fn for_an_enum_with_a_tag_and_content() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "t", content = "c")]
+    enum Adjacent {
+        Set(u64),
+        Clear,
+    }
+    assert_agrees::<Adjacent>(&encode(&Adjacent::Clear));
+    assert_agrees::<Adjacent>(&encode(&Adjacent::Set(1)));
 }
 
 #[test]

@@ -131,14 +131,19 @@ impl Vocabulary {
             .flat_map(|removal| [removal, field_of(removal)])
             .map(String::from)
             .collect();
-        Self { version, is_exact: schema.is_exact, removed, shapes }
+        let mut vocabulary = Self { version, is_exact: schema.is_exact, removed, shapes };
+        if vocabulary.hides_scalars() {
+            // A scalar that no type refers to tells this release from the previous one. The first shape stays the
+            // command's.
+            let unused = Shape { kind: ShapeKind::Scalar(Scalar::Bool), ..Shape::default() };
+            vocabulary.shapes.extend([Shape::default(), unused]);
+        }
+        vocabulary
     }
 
-    /// Whether it may be from the previous release, which gives a scalar no shape.
-    pub fn may_hide_scalars(&self) -> bool {
-        let has_scalar = self.shapes.iter().any(|shape| matches!(shape.kind, ShapeKind::Scalar(_)));
-        let mut positions = self.shapes.iter().flat_map(|shape| &shape.children).chain(&[0]);
-        !has_scalar && positions.any(|position| *position as usize >= self.shapes.len())
+    /// Whether it is from the previous release, which gives a scalar no shape.
+    pub fn hides_scalars(&self) -> bool {
+        !self.shapes.iter().any(|shape| matches!(shape.kind, ShapeKind::Scalar(_)))
     }
 
     pub fn to_bytes(&self) -> Vec<u8> {

@@ -9,7 +9,6 @@ use quorate_storage::internal::driver::stop_checks::Redundancy;
 use super::Node;
 use crate::types::level::Level;
 use crate::types::view::Member;
-use crate::types::view::Member;
 
 impl Node {
     /// Tells the node which peers have passed the driver's last probe. An idle node has no other sign that a
@@ -19,7 +18,7 @@ impl Node {
         // A peer also fails the probe if it is unhealthy or about to stop, and it then still serves as a
         // replica.
         let is_due = self.probe_at <= self.cx.now && !self.peers.is_starting();
-        if is_due && !self.has_working_majority() {
+        if is_due && !self.has_working_majority(None) {
             self.probe_at = self.cx.now + PROBE_INTERVAL;
             for peer in self.cx.unconfirmed.clone() {
                 self.cx.probe(peer);

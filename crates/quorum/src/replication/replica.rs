@@ -24,6 +24,7 @@ use std::collections::hash_map::Entry;
 use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
+use quorate_clocks::hybrid::HybridStamp;
 use quorate_core::{Fingerprint, NodeId};
 use quorate_storage::internal::keys::{KeyHasher, KeyMap};
 use quorate_storage::{Key, Write};
@@ -35,7 +36,7 @@ use self::drain::Drain;
 use self::held::{Change, Held};
 pub(crate) use self::ticket::Ticket;
 use crate::replication::context::metadata::Leftovers;
-use crate::replication::context::{Asker, Ctx, Deferred, Role};
+use crate::replication::context::{Asker, ClockCheck, Ctx, Deferred, Role};
 use crate::types::error::Refusal;
 use crate::types::io::{Event, Output};
 use crate::types::message::{Answer, Ask, CallId, Epoch, Request};
@@ -116,6 +117,19 @@ impl Replica {
             counters,
             drain: Drain::default(),
         }
+    }
+
+    /// Bounds the timestamps of the records that a backup or the previous release has stored, by the first
+    /// reading of the clock that the peers confirm.
+    pub(crate) fn cover_older_records(&mut self, cx: &mut Ctx) {
+        if !self.counters.has_uncovered_records || cx.clock_check != ClockCheck::Agrees {
+            return;
+        }
+        let Some(wall) = cx.clock.time(cx.now) else { return };
+        let bound = HybridStamp::at(wall + cx.config.drift_max);
+        self.counters.has_uncovered_records = false;
+        self.counters.cover_stamp(cx, bound);
+        self.arrivals.raise_stamp_bounds(bound);
     }
 
     /// The number of requests that wait for a read or a sync.

@@ -92,12 +92,21 @@ fn an_old_value_does_not_replace_a_corrupt_one_on_a_clock_that_was_set_back() {
 
 #[test]
 fn a_write_beside_a_corrupt_record_is_not_lost_when_all_clocks_were_set_back() {
-    for restarts in [false, true] {
+    for (restarts, is_upgraded) in [(false, false), (true, false), (false, true), (true, true)] {
         let (mut cluster, k) = (SansIoCluster::new(3, 1, plain), key(LATEST, "k"));
         (1..=3).for_each(|node| skew(&mut cluster, node, Duration::from_secs(3600)));
         cluster.crash(1);
         cluster.call(2, &k, put("first", Level::QUORUM)).expect("two are up");
         cluster.sync_all();
+        if is_upgraded {
+            // The previous release stores no bound of the timestamps.
+            cluster.crash(2);
+            let states = &mut cluster.hosts.get_mut(&NodeId::new(2)).unwrap().durable.states;
+            states.remove(&quorate_storage::StateName(23)).unwrap();
+            cluster.start(2, Start::Found);
+            cluster.run_for(Duration::from_secs(2));
+            cluster.sync_all();
+        }
         cluster.crash(3);
         cluster.run_for(Duration::from_secs(2));
         (1..=3).for_each(|node| skew(&mut cluster, node, Duration::from_secs(3600 - 40)));
@@ -116,6 +125,20 @@ fn a_write_beside_a_corrupt_record_is_not_lost_when_all_clocks_were_set_back() {
         cluster.run_for(Duration::from_secs(2));
         assert_eq!(values(cluster.call(3, &k, read(Level::ALL))).0, [bytes("third")]);
     }
+}
+
+#[test]
+fn a_lost_quorum_is_not_blamed_on_the_clock() {
+    let (mut cluster, k) = (SansIoCluster::new(5, 1, plain), key(LATEST, "k"));
+    let owners = owners_of(&cluster, &k);
+    (1..=5).for_each(|node| cluster.crash(node));
+    cluster.start(owners[0], Start::Found);
+    cluster.start(owners[1], Start::Found);
+    cluster.run_for(Duration::from_secs(3));
+    cluster.crash(owners[1]);
+    cluster.run_for(Duration::from_secs(60));
+    let error = cluster.call(owners[0], &k, put("x", Level::QUORUM)).unwrap_err().to_string();
+    assert!(!error.contains("clock"), "{error}");
 }
 
 type Change = fn(&mut Config);

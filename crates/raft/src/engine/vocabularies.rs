@@ -207,7 +207,7 @@ impl Vocabularies {
         let lowest = programs.iter().map(|program| program.version).fold(version, u32::min);
         // A leader that is cut off must wait too. What it appends now could be committed later, with the
         // votes of older members.
-        if lowest > revision.application && (!unknown.is_empty() || !reaches_quorum_without(state, &[])) {
+        if lowest > revision.application && (!unknown.is_empty() || !reaches_quorum(state)) {
             unknown.retain(|node| transcodes(state, *node).is_some());
             self.refresh(state, &unknown);
             return Oldest::Unknown;
@@ -282,7 +282,7 @@ impl Vocabularies {
                 by_value.get_or_insert(Unfit { reason, members: Vec::new() }).members.push(member);
             }
         }
-        let mut unfit = by_name.or(by_value.filter(|unfit| !reaches_quorum_without(state, &unfit.members)))?;
+        let mut unfit = by_name.or(by_value.filter(|unfit| !has_quorum_without(state, &unfit.members)))?;
         unfit.members.sort_unstable();
         self.refresh(state, &unfit.members);
         Some(unfit)
@@ -327,15 +327,27 @@ fn has_declared_more(state: &State, node: NodeId) -> bool {
     profile.is_some_and(|profile| profile.application > state.configuration().application_version())
 }
 
-fn reaches_quorum_without(state: &State, excluded: &[NodeId]) -> bool {
+fn reaches_quorum(state: &State) -> bool {
     state.configuration().has_quorum(|node| {
-        if excluded.contains(&node) {
+        if node == state.node() {
+            return Some(state.store());
+        }
+        state.leadership()?.peer(node).filter(|peer| peer.is_reachable(state))?.store
+    })
+}
+
+/// Whether the members that are in contact keep a quorum if these members stop.
+fn has_quorum_without(state: &State, stopping: &[NodeId]) -> bool {
+    let configuration = state.configuration();
+    configuration.has_quorum(|node| {
+        if stopping.contains(&node) {
             return None;
         }
         if node == state.node() {
             return Some(state.store());
         }
-        state.leadership()?.peer(node).filter(|peer| peer.is_reachable(state))?.store
+        let peer = state.leadership()?.peer(node).filter(|_| is_in_contact(state, node))?;
+        peer.store.or_else(|| *configuration.voters.get(node)?)
     })
 }
 

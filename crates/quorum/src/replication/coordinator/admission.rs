@@ -64,7 +64,7 @@ impl Pending {
         let is_paused = self.manner == Manner::LastWriter && matches!(self.phase, Phase::Pause { .. });
         is_paused
             && cx.clock_check != ClockCheck::Agrees
-            && self.can_meet_level(cx, |node| node == cx.config.node || cx.peer_clocks.contains_key(&node))
+            && self.can_meet_level(cx, |node| node == cx.config.node || cx.has_recent_clock(node))
     }
 
     pub(super) fn can_meet_level(&self, cx: &Ctx, answers: impl Fn(NodeId) -> bool) -> bool {

@@ -35,6 +35,13 @@ impl Arrivals {
         *slot = Slot { latest_arrival: now, highest_stamp: slot.highest_stamp.max(stamp) };
     }
 
+    /// Allows for values with this timestamp under any key.
+    pub(super) fn raise_stamp_bounds(&mut self, stamp: HybridStamp) {
+        for slot in &mut self.slots {
+            slot.highest_stamp = slot.highest_stamp.max(stamp);
+        }
+    }
+
     /// A lower bound on how long the key's value has been stored here.
     pub(super) fn held(&self, key: &Key, now: Time) -> Duration {
         now.since(self.slots[self.position(key)].latest_arrival)

@@ -49,7 +49,7 @@ impl Comparison<'_> {
     pub(super) fn unreadable_value(&self) -> Option<String> {
         // Hand-written serde code may accept other values than it asks for. A newer program may have added such
         // code, and the proposer's shows only if it describes its scalars.
-        if self.member.version > self.proposer.version || self.proposer.may_hide_scalars() {
+        if self.member.version > self.proposer.version || self.proposer.hides_scalars() {
             return None;
         }
         self.found.difference(&self.own).find_map(|misfit| match misfit {
