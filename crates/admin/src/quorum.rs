@@ -39,10 +39,13 @@ pub(crate) enum Command {
     },
     /// Bring each write to all its replicas, and refetch corrupt records. All members must be up
     Repair,
-    /// Download a backup of each member
+    /// Download a backup of each member, or one file with the whole store
     Backup {
-        /// A new or empty directory on this machine
-        directory: PathBuf,
+        /// A new or empty directory on this machine; with --whole-store, a new file
+        path: PathBuf,
+        /// Read each key from a quorum, into one file that a `Cluster` can restore as a service
+        #[arg(long)]
+        whole_store: bool,
     },
     /// Check backup files, and describe them. It needs no server
     Verify {
@@ -82,8 +85,11 @@ pub(crate) fn run(arguments: &Arguments, command: &Command) -> Result<Report, Fa
             let completed = admin.repair().await.map_err(in_shell_terms)?;
             Ok(completion("all replicas are up to date".to_owned(), &completed))
         }),
-        Command::Backup { directory } => {
-            online(arguments, command, async |admin| backup(admin, directory).await)
+        Command::Backup { path, whole_store: false } => {
+            online(arguments, command, async |admin| backup(admin, path).await)
+        }
+        Command::Backup { path, whole_store: true } => {
+            online(arguments, command, async |admin| backup_whole_store(admin, path).await)
         }
         Command::Verify { files } => files::verify(files),
         Command::Restore { backup, storage } => files::restore(backup, storage),
@@ -153,6 +159,13 @@ async fn backup(admin: &Admin, directory: &Path) -> Result<Report, Failure> {
         json: json!({ "result": "done", "files": Value::from_iter(files.iter().map(object)) }),
         status: 0,
     })
+}
+
+async fn backup_whole_store(admin: &Admin, file: &Path) -> Result<Report, Failure> {
+    admin.backup_whole_store(file).await?;
+    let mut report = crate::reports::backup(file)?;
+    report.json["result"] = "done".into();
+    Ok(report)
 }
 
 fn ids(nodes: &[NodeId]) -> Vec<String> {

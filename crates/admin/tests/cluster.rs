@@ -1,5 +1,6 @@
 //! The runbook's commands, on a `Cluster` that has each kind of service.
 
+mod bare;
 mod hazards;
 mod replicas;
 mod status;

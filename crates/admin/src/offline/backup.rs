@@ -50,6 +50,16 @@ impl AnyBackup {
         }
     }
 
+    pub(super) fn is_leaderless(&self) -> bool {
+        match self {
+            Self::Group(_) => false,
+            #[cfg(feature = "sharded")]
+            Self::Sharded { .. } => false,
+            #[cfg(feature = "quorum")]
+            Self::Leaderless { .. } => true,
+        }
+    }
+
     /// Refuses a backup from which a `Cluster` would not restore this service.
     pub(super) fn require_service(&self, name: &str) -> Result<(), Problem> {
         match self {
@@ -59,7 +69,7 @@ impl AnyBackup {
             #[cfg(feature = "quorum")]
             Self::Leaderless { is_whole_store: false } => Err(Kind::WrongPath
                 .because("it has one node's storage instead of a whole service")
-                .remedy("use `quorum verify` and `quorum restore` for such a file")),
+                .remedy(WHOLE_STORE)),
             _ => Ok(()),
         }
     }
@@ -139,6 +149,10 @@ fn verify_leaderless(path: &Path) -> Result<AnyBackup, Problem> {
     let problem = Kind::Unchecked.because("this build cannot read a leaderless store's backup");
     Err(problem.at(path.display()).remedy("build quorate-admin with the feature `quorum`"))
 }
+
+/// The remedy for the files that `quorum backup` writes for each member.
+pub(super) const WHOLE_STORE: &str = "for a `Cluster`, back the store up with `quorum backup --whole-store \
+                                      FOLDER/SERVICE.backup`; a node's own file is for `quorum verify` and `quorum restore`";
 
 /// How each version of these formats starts. A build without a kind's crate must know that too.
 const SHARDED_MAGIC: &[u8] = b"quorate-sharded-backup\0";

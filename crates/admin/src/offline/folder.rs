@@ -5,11 +5,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_core::internal::fs::{create_directory_durably, rename_durably};
-use quorate_operator::layout::{BACKUP_FILE, RESTORE_FOLDER};
+use quorate_operator::layout::{BACKUP_FILE, RESTORE_FOLDER, is_service_name};
 use quorate_operator::manifest::Manifest;
 use serde_json::{Value, json};
 
-use super::backup::AnyBackup;
+use super::backup::{AnyBackup, WHOLE_STORE};
 use super::change::confirm;
 use super::describe::warning_lines;
 use super::directory::list;
@@ -24,6 +24,7 @@ struct Entry {
     path: PathBuf,
     bytes: u64,
     application_version: Option<u32>,
+    is_leaderless: bool,
 }
 
 struct Folder {
@@ -84,7 +85,9 @@ pub(super) fn stage(folder: &Path, directory: &Path, yes: bool) -> Result<Report
         return Ok(Report::error(&error, 2));
     }
     require_empty(directory)?;
+    refuse_backups_of_members(folder)?;
     let entries = read(folder)?.entries;
+    require_startable(&entries)?;
     let names = Vec::from_iter(entries.iter().map(|entry| format!("`{}`", entry.service))).join(", ");
     let place = directory.display();
     eprintln!("{}", printable(&format!("This makes the node in {place} restore {names} at its next start.")));
@@ -129,7 +132,8 @@ fn read(folder: &Path) -> Result<Folder, Problem> {
             return Err(problem.at(path.display()).remedy(manifest::OTHER_COPY));
         }
         let application_version = backup.application_version();
-        entries.push(Entry { service: service.to_owned(), path, bytes, application_version });
+        let is_leaderless = backup.is_leaderless();
+        entries.push(Entry { service: service.to_owned(), path, bytes, application_version, is_leaderless });
     }
     if entries.is_empty() {
         let problem = Kind::WrongPath.because("it has no file SERVICE.backup").at(folder.display());
@@ -138,6 +142,38 @@ fn read(folder: &Path) -> Result<Folder, Problem> {
     let has_manifest = manifest.is_some();
     let time = manifest.map(|manifest| manifest.time).or_else(|| time_in_name(real.file_name()?.to_str()?));
     Ok(Folder { time, has_manifest, entries })
+}
+
+/// Refuses a folder that has a directory from `quorum backup`. The restore would go on without that store.
+fn refuse_backups_of_members(folder: &Path) -> Result<(), Problem> {
+    let is_of_member = |name: &String| name.starts_with("node-") && name.ends_with(BACKUP_FILE);
+    for name in list(folder)? {
+        let path = folder.join(name);
+        if list(&path).is_ok_and(|names| names.iter().any(is_of_member)) {
+            let problem = Kind::WrongPath.because("it has a file for each node instead of a whole service");
+            return Err(problem.at(path.display()).remedy(WHOLE_STORE));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses files that no program could start as services, and whose data would thus be left behind.
+fn require_startable(entries: &[Entry]) -> Result<(), Problem> {
+    if let Some(entry) = entries.iter().find(|entry| !is_service_name(&entry.service)) {
+        let problem = Kind::WrongPath.because(format_args!("no service can be named `{}`", entry.service));
+        return Err(problem.at(entry.path.display()).remedy(
+            "name the file SERVICE.backup, where SERVICE has 1 to 64 lower-case ASCII letters, digits, - and _",
+        ));
+    }
+    let mut stores = entries.iter().filter(|entry| entry.is_leaderless);
+    if let (Some(first), Some(second)) = (stores.next(), stores.next()) {
+        let problem = Kind::Refused.because(format_args!(
+            "`{}` and `{}` are both leaderless stores, and a `Cluster` has only one",
+            first.service, second.service
+        ));
+        return Err(problem.remedy("restore one of the two into another cluster"));
+    }
+    Ok(())
 }
 
 /// The name of a scheduled backup starts with its time, such as `20270103T160502.123Z`.

@@ -39,8 +39,11 @@ pub(super) fn restore(backup: &Path, storage: &Path) -> Result<Report, Failure> 
     }
     write_storage(backup, storage).map_err(|error| format!("{name} was not restored: {error}"))?;
 
-    let owner =
-        info.node.map_or_else(|| "the node that made the backup".to_owned(), |node| format!("node {node}"));
+    let owner = match info.node {
+        _ if info.is_whole_store() => "one node, with any ID,".to_owned(),
+        Some(node) => format!("node {node}"),
+        None => "the node that made the backup".to_owned(),
+    };
     let mut text = printable(&format!("restored {name}; only {owner} can start on it")) + "\n";
     if !info.is_complete() {
         text += "the backup is not known to be complete, so the node may first catch up from the others\n";
