@@ -41,6 +41,7 @@ mod config;
 mod settings;
 
 mod admission;
+mod bare;
 mod client;
 mod directory;
 #[cfg(all(feature = "metrics", unix))]

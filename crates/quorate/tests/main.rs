@@ -3,6 +3,7 @@
 mod agreement;
 mod application;
 mod backups;
+mod bare;
 mod config;
 mod embedding;
 mod fixture;

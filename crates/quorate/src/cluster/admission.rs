@@ -67,7 +67,7 @@ impl Cluster {
         for marker in &markers {
             check_against(marker, name, layout.kind)?;
         }
-        let backup = StagedBackup::claim(&directory.path, name, !is_new)?;
+        let backup = StagedBackup::claim(&directory.path, name, layout.kind, !is_new)?;
 
         // A client of one of these groups keeps trying, because its service may start soon.
         let mut expected = Vec::from_iter(resources.directory.groups_with_data());

@@ -12,6 +12,7 @@ use quorate_operator::layout::{self, LOG_FOLDER, SHARDED_METADATA_GROUP};
 use quorate_raft::Log;
 use quorate_raft::recovery::offline::Replica;
 
+use super::bare;
 use super::config::group_of;
 use super::error::BoxError;
 use super::kind::Kind;
@@ -40,6 +41,11 @@ impl Marker {
 
 impl Directory {
     pub(super) fn open(path: PathBuf, cluster: ClusterId, node: Option<NodeId>) -> Result<Self, BoxError> {
+        // Opening the log creates a missing directory, and reports one that cannot be read.
+        let files = names(&path).unwrap_or_default();
+        if !files.iter().any(|name| name == ID_FILE || layout::Marker::parse(name).is_some()) {
+            bare::refuse_data(&path, &files)?;
+        }
         let log = Log::open_healing(path.join(LOG_FOLDER)).and_then(Log::with_growing_segments);
         let log = log.map_err(|error| match markers(&path).as_deref() {
             Ok([only]) if !only.kind().uses_log && error.is_corruption() => {

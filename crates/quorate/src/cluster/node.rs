@@ -130,6 +130,8 @@ impl Cluster {
     /// # Errors
     ///
     /// [`Error::Config`], or [`Error::Start`] if the directory or an address is in use or cannot be opened.
+    /// A directory with the data of a program without a `Cluster` is refused too, and is not changed:
+    /// [move that data](crate::cluster#moving-from-the-separate-crates) instead.
     pub async fn start(mut config: Config) -> Result<Self, Error> {
         config.check()?;
         let tls = Tls::with_secret(&config.secrets()?).map_err(|error| Error::start("TLS", error))?;

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use quorate_core::internal::fs::rename_durably;
 use quorate_operator::layout::{BACKUP_FILE, RESTORE_FOLDER};
 
+use super::bare::first_bytes;
+use super::kind::Kind;
 use super::{Error, manifest};
 
 /// A backup that a service must restore before it serves.
@@ -21,7 +23,12 @@ pub(super) struct StagedBackup {
 
 impl StagedBackup {
     /// Claims the service's backup, if the directory has one.
-    pub(super) fn claim(directory: &Path, service: &str, has_data: bool) -> Result<Option<Self>, Error> {
+    pub(super) fn claim(
+        directory: &Path,
+        service: &str,
+        kind: Kind,
+        has_data: bool,
+    ) -> Result<Option<Self>, Error> {
         let failed = |error| Error::start(format!("the restore of the service `{service}`"), error);
         let staged = directory.join(RESTORE_FOLDER).join(format!("{service}{BACKUP_FILE}"));
         let path = staged.with_extension("restoring");
@@ -42,6 +49,7 @@ impl StagedBackup {
                 staged.display()
             ))));
         }
+        require_kind(&staged, kind).map_err(failed)?;
         rename_durably(&staged, &path).map_err(failed)?;
         Ok(Some(Self { path, is_resumed }))
     }
@@ -54,6 +62,24 @@ impl StagedBackup {
     pub(super) fn finish(self) -> io::Result<()> {
         rename_durably(&self.path, &self.path.with_extension("restored"))
     }
+}
+
+/// Refuses a backup of another kind of service while the file has its first name, so that the operator can
+/// replace it. A damaged file passes, because the restore reports that.
+fn require_kind(file: &Path, kind: Kind) -> io::Result<()> {
+    let start = first_bytes(file)?;
+    let is_leaderless = kind == Kind::QUORUM;
+    let problem = if ONE_NODE_MAGICS.iter().any(|magic| start.starts_with(magic)) {
+        "has one node's storage instead of a whole store; replace it with the file from `quorate-admin quorum backup \
+         --whole-store`"
+    } else if start.starts_with(WHOLE_STORE_MAGIC) && !is_leaderless {
+        "is a backup of a leaderless store; name it after the service that `Cluster::quorum` starts"
+    } else if start.starts_with(GROUP_MAGIC) && is_leaderless {
+        "is a backup of a Raft group; name it after the key-value store or state machine whose data it has"
+    } else {
+        return Ok(());
+    };
+    Err(io::Error::other(format!("nothing was restored, because {} {problem}", file.display())))
 }
 
 /// Refuses a folder that lacks a file of its manifest. The other services may have claimed their files.
@@ -74,3 +100,8 @@ fn require_whole(folder: &Path) -> io::Result<()> {
         ))
     })
 }
+
+/// How the backups start. A build without a kind's crate must know that too.
+const GROUP_MAGIC: &[u8] = b"quorate-raft-backup\0";
+const WHOLE_STORE_MAGIC: &[u8] = b"quorate replication backup 3\n";
+const ONE_NODE_MAGICS: [&[u8]; 2] = [b"quorate replication backup 1\n", b"quorate replication backup 2\n"];
