@@ -22,6 +22,8 @@ mod format;
 mod log;
 mod names;
 mod newest;
+#[doc(hidden)]
+pub mod overlay;
 mod prepare;
 mod recover;
 mod rewrite;

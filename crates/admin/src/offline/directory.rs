@@ -7,9 +7,10 @@ use std::{fs, io};
 use quorate_operator::layout::{LEADERLESS_FILES, LOG_FOLDER, group_of};
 use quorate_raft::Log;
 use quorate_raft::recovery::offline::Replica;
+use quorate_wal::overlay::Overlay;
 
 use super::leaderless::LeaderlessFile;
-use super::overlay::{Overlay, lock};
+use super::lock::lock;
 use super::problem::{Kind, Problem};
 use super::progress::Progress;
 use super::service;
@@ -142,7 +143,7 @@ impl Findings {
             fs::metadata(log.join("store")).is_ok_and(|file| file.is_file() && file.len() == STORE_BYTES);
         if has_store || names.iter().any(|name| is_segment(name) || name.ends_with(".sealed")) {
             let read = Progress::during("reading", &log, |progress| {
-                findings.read_log(|| Overlay::new(&log, &names, progress), verify)
+                findings.read_log(|| Overlay::new(&log, &names, progress.counter()), verify)
             });
             findings.problems.extend(read.err());
         }

@@ -15,6 +15,10 @@ use crate::progress::{ClearOnDrop, Step, show};
 pub(super) struct Progress(Arc<AtomicU64>);
 
 impl Progress {
+    pub(super) fn counter(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.0)
+    }
+
     /// Runs `work`, and describes it each second.
     pub(super) fn during<T>(action: &str, path: &Path, work: impl FnOnce(&Self) -> T) -> T {
         let total = path.metadata().ok().filter(|file| file.is_file()).map(|file| file.len());

@@ -1,17 +1,15 @@
 //! Recognizes the directory of a Raft node, key-value store or leaderless store that has run without a
 //! `Cluster`. It writes nothing, so the old program can still start there.
 
-mod overlay;
-
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
+use std::sync::Arc;
 
 use quorate_operator::layout::{LEADERLESS_FILES, LOG_FOLDER};
 use quorate_raft::Log;
 use quorate_raft::recovery::offline::Replica;
-
-use self::overlay::Overlay;
+use quorate_wal::overlay::Overlay;
 
 /// Refuses a directory with such data. `names` are its files, of which none is a `Cluster`'s ID or marker.
 ///
@@ -32,7 +30,9 @@ pub(super) fn refuse_data(directory: &Path, names: &[String]) -> Result<(), Stri
 
 /// The first group that a node has run on, if the folder has a Raft log.
 fn used_group(folder: &Path) -> Option<u64> {
-    let disk = Overlay::new(folder).ok()?;
+    let entries = folder.read_dir().ok()?.flatten();
+    let names = Vec::from_iter(entries.map(|entry| entry.file_name().to_string_lossy().into_owned()));
+    let disk = Overlay::new(folder, &names, Arc::default());
     if !quorate_wal::disk::has_log(&disk).ok()? {
         return None;
     }

@@ -309,6 +309,11 @@ where
 async fn a_value_that_would_stop_the_majority_is_refused_at_the_same_version() {
     #[derive(Serialize, Deserialize)]
     struct Nothing {}
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Hidden {
+        Text(String),
+    }
 
     let old = || Deposit { amount: 1_u32 };
     assert_canary_is_refused(old(), Deposit { amount: "1".to_owned() }, "`amount` has another type").await;
@@ -316,8 +321,12 @@ async fn a_value_that_would_stop_the_majority_is_refused_at_the_same_version() {
     assert_canary_is_refused(old(), Deposit { amount: u64::MAX }, "`amount` has another type").await;
     assert_canary_is_refused(old(), Deposit { amount: vec![1_u32] }, "`amount` has another type").await;
     assert_canary_is_refused(old(), Nothing {}, "needs the field `amount`").await;
-    assert_canary_is_refused(old(), Deposit { amount: serde_json::json!("1") }, "`amount` has another type")
-        .await;
+    assert_canary_is_refused(
+        old(),
+        Deposit { amount: Hidden::Text("1".to_owned()) },
+        "`amount` has another type",
+    )
+    .await;
     assert_canary_is_refused((1_u8, 2_u8, 3_u8), (1_u8, 2_u8), "their commands have another type").await;
     assert_canary_is_refused(1_u64, "1".to_owned(), "their commands have another type").await;
     assert_canary_is_refused(1_u64, -1_i64, "their commands have another type").await;

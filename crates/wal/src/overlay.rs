@@ -2,43 +2,44 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
-use quorate_wal::disk::{Disk, File, Open};
+use crate::disk::{Disk, File, Open};
 
-#[derive(Clone)]
-pub(super) struct Overlay {
+#[derive(Clone, Debug)]
+pub struct Overlay {
     files: Arc<Mutex<BTreeMap<String, Contents>>>,
+    bytes_read: Arc<AtomicU64>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 struct Contents {
     original: Option<PathBuf>,
     changes: Arc<Mutex<Changes>>,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Changes {
     /// Each write that changed a byte, with its offset, oldest first.
     writes: Vec<(u64, Vec<u8>)>,
     end: u64,
 }
 
-pub(super) struct OverlayFile {
+#[derive(Debug)]
+pub struct OverlayFile {
     original: Option<fs::File>,
     changes: Arc<Mutex<Changes>>,
+    bytes_read: Arc<AtomicU64>,
 }
 
 impl Overlay {
-    pub(super) fn new(directory: &Path) -> io::Result<Self> {
-        let mut files = BTreeMap::new();
-        for entry in directory.read_dir()? {
-            let entry = entry?;
-            let contents = Contents { original: Some(entry.path()), ..Contents::default() };
-            files.insert(entry.file_name().to_string_lossy().into_owned(), contents);
-        }
-        Ok(Self { files: Arc::new(Mutex::new(files)) })
+    /// Shows the files with these `names`, and counts the bytes that are read from them.
+    pub fn new(directory: &Path, names: &[String], bytes_read: Arc<AtomicU64>) -> Self {
+        let contents = |name| Contents { original: Some(directory.join(name)), ..Contents::default() };
+        let files = BTreeMap::from_iter(names.iter().map(|name| (name.clone(), contents(name))));
+        Self { files: Arc::new(files.into()), bytes_read }
     }
 }
 
@@ -55,7 +56,11 @@ impl Disk for Overlay {
             files.insert(name.to_owned(), Contents::default());
         }
         let Contents { original, changes } = files.get(name).ok_or(io::ErrorKind::NotFound)?.clone();
-        Ok(OverlayFile { original: original.map(fs::File::open).transpose()?, changes })
+        Ok(OverlayFile {
+            original: original.map(fs::File::open).transpose()?,
+            changes,
+            bytes_read: Arc::clone(&self.bytes_read),
+        })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -78,6 +83,7 @@ impl File for OverlayFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
         let changes = guard(&self.changes);
         let mut count = self.original.as_ref().map_or(Ok(0), |file| file.read_at(buffer, offset))?;
+        self.bytes_read.fetch_add(count as u64, Ordering::Relaxed);
         if count == 0 {
             count = changes.end.saturating_sub(offset).min(buffer.len() as u64) as usize;
             buffer[..count].fill(0);
