@@ -163,7 +163,9 @@ impl Options {
     /// may have no stamp.
     pub fn stamped_time_min(&self, time: Duration) -> Option<Duration> {
         let is_known = self.features.stamps && self.faults.clocks.jumps.is_none();
-        is_known.then(|| time - time * DRIFT_PPM_MAX / 1_000_000)
+        // Each reading of a drifting clock is rounded.
+        let rounding = Duration::from_micros(1);
+        is_known.then(|| time.saturating_sub(time * DRIFT_PPM_MAX / 1_000_000 + rounding))
     }
 
     /// Whether this node's disk may be corrupted, which holds if no other has been. If so, reserves that for
