@@ -290,8 +290,10 @@ impl<'de> MapAccess<'de> for Child<'_> {
     type Error = Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        // A hand-written visitor may ask for a map's key and value in turn.
-        if self.node.kind == Kind::Map && self.number == 1 && self.probe.fill == Fill::AnyType {
+        // A hand-written visitor may ask for a map's key and value in turn. For a key of another type, the
+        // previous release describes the value like the key, and programs that are equal must not differ in that.
+        let is_before_value = self.node.kind == Kind::Map && self.number == 1;
+        if is_before_value && self.probe.fill == Fill::AnyType && is_standard(type_name::<S::Value>()) {
             return self.once().and_then(|_| seed.deserialize(Filler::default())).map(Some);
         }
         let probe = self.once()?;

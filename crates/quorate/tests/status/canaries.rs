@@ -249,6 +249,20 @@ async fn the_peers_show_that_a_canary_cannot_decode_a_command_of_a_range() {
     assert!(!failed.to_string().contains("private"), "{failed:#}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_peers_show_that_a_canary_cannot_start_its_leaderless_store() {
+    use quorate::replication::quorum::Keyspace;
+
+    let as_set = async |node: &Cluster| node.quorum("shop", [("carts".into(), Keyspace::SET)]).await;
+    let as_counter = async |node: &Cluster| node.quorum("shop", [("carts".into(), Keyspace::COUNTER)]).await;
+    let mut cluster = TestCluster::start(3, as_set).await.unwrap();
+    cluster.app(2).set("carts").unwrap().add("ada", "book").await.unwrap();
+    healthy(cluster.node(0)).await;
+    cluster.restart_with(2, as_counter).await.unwrap_err();
+    let failed = until(cluster.node(0), |it| it["findings"][0]["cause"] == "node_failed").await;
+    assert!(failed["nodes"][2]["reason"].as_str().unwrap().contains("`shop`"), "{failed:#}");
+}
+
 #[derive(Serialize, Deserialize)]
 enum Accounts {
     Open { account: String },

@@ -54,6 +54,8 @@ pub(crate) struct Replica {
     waiting: usize,
     dot_requests: DotRequests,
     arrivals: Arrivals,
+    /// Whether the bounds of the timestamps cover the records that were stored before this start.
+    covers_older_records: bool,
     counters: Counters,
     pub(crate) drain: Drain,
 }
@@ -114,20 +116,21 @@ impl Replica {
             waiting: 0,
             dot_requests: DotRequests::default(),
             arrivals,
+            covers_older_records: false,
             counters,
             drain: Drain::default(),
         }
     }
 
-    /// Bounds the timestamps of the records that a backup or the previous release has stored, by the first
-    /// reading of the clock that the peers confirm.
+    /// Bounds the timestamps of the records that a backup or the previous release may have stored, by the first
+    /// reading of the clock that the peers confirm after each start.
     pub(crate) fn cover_older_records(&mut self, cx: &mut Ctx) {
-        if !self.counters.has_uncovered_records || cx.clock_check != ClockCheck::Agrees {
+        if self.covers_older_records || cx.clock_check != ClockCheck::Agrees {
             return;
         }
         let Some(wall) = cx.clock.time(cx.now) else { return };
         let bound = HybridStamp::at(wall + cx.config.drift_max);
-        self.counters.has_uncovered_records = false;
+        self.covers_older_records = true;
         self.counters.cover_stamp(cx, bound);
         self.arrivals.raise_stamp_bounds(bound);
     }

@@ -298,8 +298,9 @@ impl StoreHost {
     fn publish_status(&mut self, core: &Node, now: Time, status: Status) {
         // The peers do not get this reason. It depends on their health, so two nodes could keep each other
         // unhealthy. With a majority, the failures are those of single keys, which no other node serves better.
+        let levels = [None, self.outage.expected_level(now)];
         let is_failing =
-            self.outage.is_failing(now) && !core.has_working_majority(self.outage.expected_level(now));
+            self.outage.is_failing(now) && levels.into_iter().any(|level| !core.has_working_majority(level));
         let unfit = why_unfit(core, &self.health, &self.outage, now).or(is_failing.then_some(NO_QUORUM));
         // A change of health wakes the watchers too.
         let has_health_changed = self.outlets.unfit.send_replace(unfit) != unfit;

@@ -282,10 +282,29 @@ impl Vocabularies {
                 by_value.get_or_insert(Unfit { reason, members: Vec::new() }).members.push(member);
             }
         }
-        let mut unfit = by_name.or(by_value.filter(|unfit| !has_quorum_without(state, &unfit.members)))?;
+        let mut unfit =
+            by_name.or(by_value.filter(|unfit| !self.has_quorum_without(state, &unfit.members)))?;
         unfit.members.sort_unstable();
         self.refresh(state, &unfit.members);
         Some(unfit)
+    }
+
+    /// Whether the members that are in contact keep a quorum if these members stop. A peer that a new leader has
+    /// yet to hear counts only if its vocabulary is known.
+    fn has_quorum_without(&self, state: &State, stopping: &[NodeId]) -> bool {
+        let configuration = state.configuration();
+        configuration.has_quorum(|node| {
+            if stopping.contains(&node) {
+                return None;
+            }
+            if node == state.node() {
+                return Some(state.store());
+            }
+            let peer = state.leadership()?.peer(node)?;
+            let counts =
+                peer.is_reachable(state) || (is_in_contact(state, node) && self.peers.contains_key(&node));
+            if counts { peer.store.or_else(|| *configuration.voters.get(node)?) } else { None }
+        })
     }
 
     /// The message with an upgraded member's vocabulary may have been lost.
@@ -333,21 +352,6 @@ fn reaches_quorum(state: &State) -> bool {
             return Some(state.store());
         }
         state.leadership()?.peer(node).filter(|peer| peer.is_reachable(state))?.store
-    })
-}
-
-/// Whether the members that are in contact keep a quorum if these members stop.
-fn has_quorum_without(state: &State, stopping: &[NodeId]) -> bool {
-    let configuration = state.configuration();
-    configuration.has_quorum(|node| {
-        if stopping.contains(&node) {
-            return None;
-        }
-        if node == state.node() {
-            return Some(state.store());
-        }
-        let peer = state.leadership()?.peer(node).filter(|_| is_in_contact(state, node))?;
-        peer.store.or_else(|| *configuration.voters.get(node)?)
     })
 }
 

@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_core::NodeId;
 use quorate_driver::handle::{Replicated, Stop, Unhealthy, UnsafeToStop};
-use quorate_operator::report::ReplicaReport;
+use quorate_operator::report::{ErrorKind, ReplicaReport};
 use quorate_raft::error::StartError;
 use quorate_raft::members::{Change, Member, MemberRole, Members};
 use quorate_raft::recovery::offline::backup_service;
@@ -91,16 +91,17 @@ impl Cluster {
         .boxed()
     }
 
-    /// Tells the peers why a group has not started, before the program can exit with that error.
-    pub(super) fn fail_group<'a>(&'a self, slot: Slot<'a>, error: StartError) -> BoxFuture<'a, Error> {
-        async move {
-            if let Some(transport) = self.transport() {
-                let kind = last_errors::kind_of_start(&error);
-                last_errors::tell_peers(&*transport, &self.config.seed, slot.name(), kind).await;
-            }
-            slot.failed(error)
+    /// Tells the peers why a service has not started, before the program can exit with that error.
+    pub(super) async fn fail_service(&self, slot: &Slot<'_>, kind: ErrorKind, error: BoxError) -> Error {
+        if let Some(transport) = self.transport() {
+            last_errors::tell_peers(&*transport, &self.config.seed, slot.name(), kind).await;
         }
-        .boxed()
+        slot.failed(error)
+    }
+
+    pub(super) fn fail_group<'a>(&'a self, slot: Slot<'a>, error: StartError) -> BoxFuture<'a, Error> {
+        async move { self.fail_service(&slot, last_errors::kind_of_start(&error), error.into()).await }
+            .boxed()
     }
 
     /// Records a started group. It has a `declared_version` if its state machine is the application's own.

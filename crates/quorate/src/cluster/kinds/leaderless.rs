@@ -15,6 +15,7 @@ use std::sync::Arc;
 use quorate_core::{InvalidConfig, NodeId};
 use quorate_driver::init;
 use quorate_operator::layout::LEADERLESS_FILE;
+use quorate_operator::report::ErrorKind;
 use quorate_quorum::view::{Member, Zone};
 use quorate_quorum::{Config, Keyspace, KeyspaceId, Seed, Store};
 
@@ -139,8 +140,10 @@ impl Cluster {
         let damaged = file.damaged();
         let ban = ban.or(damaged.is_some().then_some(DAMAGED));
         seed.may_bootstrap = may_bootstrap;
-        let retired =
-            settings.retired(&file.recovered, &self.config.removing).map_err(|error| slot.failed(error))?;
+        let retired = match settings.retired(&file.recovered, &self.config.removing) {
+            Ok(retired) => retired,
+            Err(error) => return Err(self.fail_service(&slot, ErrorKind::StoredState, error.into()).await),
+        };
         let clock = self.config.wall_clock.clone();
         let rises_to = settings.rises_to();
         let mut builder = Store::builder(Arc::clone(&transport), file.storage, settings.config);
@@ -151,10 +154,16 @@ impl Cluster {
         }
         let started = builder.start_without_waiting().await;
         let is_unconfirmed = has_data && !is_restored && markers.iter().all(|it| it.service != name);
-        let store = started.map_err(|error| match self.config.node {
-            Some(_) if is_unconfirmed => slot.failed(format!("{error} ({NOT_ERASED})")),
-            _ => slot.failed(error),
-        })?;
+        let store = match started {
+            Ok(store) => store,
+            Err(error) => {
+                let error = match self.config.node {
+                    Some(_) if is_unconfirmed => format!("{error} ({NOT_ERASED})").into(),
+                    _ => error.into(),
+                };
+                return Err(self.fail_service(&slot, ErrorKind::Other, error).await);
+            }
+        };
 
         let companions = Companions::start(&store, &transport, announcement, damaged);
         if let Some(failure) = companions.failure() {

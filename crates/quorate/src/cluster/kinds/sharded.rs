@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use quorate_core::NodeId;
 use quorate_driver::handle::{Stop, Unhealthy, UnsafeToStop};
 use quorate_operator::protocol::Request;
-use quorate_operator::report::{NodeReport, ReplicaReport};
+use quorate_operator::report::{ErrorKind, NodeReport, ReplicaReport};
 use quorate_sharded::internal::{Managed, ManagedServer};
 use quorate_sharded::{Server, Shard};
 use quorate_transport::Transport;
@@ -99,7 +99,10 @@ impl Cluster {
             Arc::clone(&resources.transport),
         )
         .await;
-        let server = server.map_err(|error| slot.failed(error))?;
+        let server = match server {
+            Ok(server) => server,
+            Err(error) => return Err(self.fail_service(&slot, ErrorKind::Other, error.into()).await),
+        };
         self.report_command_type::<quorate_raft::state_machine::Typed<S::Command>>(name);
         let client = server.client();
         let managed = server.managed();

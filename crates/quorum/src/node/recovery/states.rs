@@ -169,11 +169,7 @@ impl States {
             reservations: Reservations { ordinals: number(STATE_ORDINALS)?, clock: number(STATE_CLOCK)? },
             counters: Counters::new(
                 number(STATE_FLOOR)?,
-                // A new storage has no records to cover.
-                entries
-                    .read(STATE_STAMPS, Reader::u64)?
-                    .or(recovered.states.is_empty().then_some(0))
-                    .map(HybridStamp::from_u64),
+                HybridStamp::from_u64(number(STATE_STAMPS)?),
                 entries.read(STATE_DOTS, dots)?.unwrap_or_default(),
             ),
             views: entries.read(STATE_VIEW, Views::decode)?,

@@ -199,8 +199,8 @@ impl Replica {
         if let (Some(Manner::LastWriter), Some(bytes)) = (stored.manner, &stored.bytes) {
             return Some(stamp) > Record::stamp(bytes);
         }
-        // The bound may not cover a record that the previous release has stored, as during a rollback. Such a record
-        // was at most `drift_max` ahead of the clock when it arrived.
+        // Until the clock is confirmed, the bound does not cover a record from a backup or the previous release.
+        // Such a record was at most `drift_max` ahead of the clock when it arrived.
         stamp.hybrid > self.arrivals.stamp_bound(key)
             && stamp.hybrid.time() + self.arrivals.held(key, cx.now) > wall + cx.config.drift_max
     }

@@ -18,8 +18,6 @@ pub(crate) struct Counters {
     pub(super) floor: u64,
     /// No last-writer-wins record that this release has stored here has a later timestamp.
     pub(super) stamp_bound: HybridStamp,
-    /// Whether that bound has yet to cover the records of a backup or of the previous release.
-    pub(super) has_uncovered_records: bool,
     /// Changes at each restart or restore, and whenever this store drops dots that live on elsewhere.
     incarnation: u32,
     /// The highest counter among this actor's dots in purged records.
@@ -41,18 +39,10 @@ pub(crate) struct DotsEntry {
 impl Counters {
     pub(crate) fn new(
         floor: u64,
-        stamp_bound: Option<HybridStamp>,
+        stamp_bound: HybridStamp,
         DotsEntry { incarnation, purged_dots, batches }: DotsEntry,
     ) -> Self {
-        Self {
-            floor,
-            stamp_bound: stamp_bound.unwrap_or_default(),
-            has_uncovered_records: stamp_bound.is_none(),
-            incarnation,
-            purged_dots,
-            batches,
-            counted: 0,
-        }
+        Self { floor, stamp_bound, incarnation, purged_dots, batches, counted: 0 }
     }
 
     pub(crate) fn batches(&self) -> u64 {
