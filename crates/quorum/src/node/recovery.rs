@@ -58,6 +58,8 @@ struct Startup {
     has_run_before: bool,
     /// Whether the storage may lack its last commits: after a crash, or as a snapshot of a running node.
     has_crashed: bool,
+    /// Whether no node has used the storage, and no backup has filled it.
+    is_empty: bool,
 }
 
 impl Node {
@@ -115,7 +117,7 @@ impl Node {
             peers,
             membership: Membership::new(states.votes),
             coordinator: Default::default(),
-            replica: Replica::new(&cx, states.counters),
+            replica: Replica::new(&cx, states.counters, startup.is_empty),
             handoff: Default::default(),
             transfer,
             transfer_source: Default::default(),
@@ -246,7 +248,15 @@ fn begin_incarnation(
         // clients may then hold dots, tags and ballots that it does not know, so the node takes a new ID.
         states.counters.next_incarnation(boot);
     }
-    Startup { boot, store: recovered.store, is_restored, is_incomplete, has_run_before, has_crashed }
+    Startup {
+        boot,
+        store: recovered.store,
+        is_restored,
+        is_incomplete,
+        has_run_before,
+        has_crashed,
+        is_empty: recovered.states.is_empty(),
+    }
 }
 
 /// Builds the context, and takes its parts out of `states`. Its view has epoch zero, which each real view

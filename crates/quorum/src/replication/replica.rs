@@ -107,7 +107,7 @@ pub(crate) enum Job {
 }
 
 impl Replica {
-    pub(crate) fn new(cx: &Ctx, counters: Counters) -> Self {
+    pub(crate) fn new(cx: &Ctx, counters: Counters, is_storage_empty: bool) -> Self {
         let slots = KeyMap::with_hasher(KeyHasher::new(cx.store));
         let arrivals = Arrivals::new(cx.store, cx.now, counters.stamp_bound);
         Self {
@@ -116,7 +116,7 @@ impl Replica {
             waiting: 0,
             dot_requests: DotRequests::default(),
             arrivals,
-            covers_older_records: false,
+            covers_older_records: is_storage_empty,
             counters,
             drain: Drain::default(),
         }

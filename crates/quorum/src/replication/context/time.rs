@@ -85,11 +85,6 @@ impl Ctx {
         self.peer_clocks.get(&peer).map(|(then, wall)| *wall + self.now.since(*then))
     }
 
-    /// Whether a peer has just reported its clock, and so is up.
-    pub(crate) fn has_recent_clock(&self, peer: NodeId) -> bool {
-        self.peer_clocks.get(&peer).is_some_and(|(then, _)| self.now.since(*then) <= ANSWER_WAIT)
-    }
-
     /// How far this node's wall clock seems to be ahead of a peer's. The delay of the last handshake adds to
     /// it.
     pub(crate) fn clock_lead(&self, peer: NodeId) -> Option<Duration> {

@@ -62,9 +62,10 @@ impl Pending {
     /// Whether a write has the replicas for its level, and waits for more peers to confirm this node's clock.
     pub(super) fn awaits_only_clock(&self, cx: &Ctx) -> bool {
         let is_paused = self.manner == Manner::LastWriter && matches!(self.phase, Phase::Pause { .. });
+        let is_up = |node| cx.peer_clocks.contains_key(&node) && cx.silence(node).is_zero();
         is_paused
             && cx.clock_check != ClockCheck::Agrees
-            && self.can_meet_level(cx, |node| node == cx.config.node || cx.has_recent_clock(node))
+            && self.can_meet_level(cx, |node| node == cx.config.node || is_up(node))
     }
 
     pub(super) fn can_meet_level(&self, cx: &Ctx, answers: impl Fn(NodeId) -> bool) -> bool {
