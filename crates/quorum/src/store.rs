@@ -102,7 +102,7 @@ pub struct Store(pub(crate) Arc<Shared>);
 
 pub(crate) struct Shared {
     pub(crate) node: NodeId,
-    /// It is empty while the node searches for its cluster, and for good if the node stops meanwhile.
+    /// It is empty while the node searches for its cluster, and stays empty if the node stops meanwhile.
     running: Arc<OnceLock<Running>>,
     /// The search, if the start has not waited for it.
     search: Option<Task>,
