@@ -1,6 +1,3 @@
-//! [checking history files]: manual::cli
-//! [design]: manual::design
-//!
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]

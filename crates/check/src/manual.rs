@@ -1,7 +1,5 @@
 //! The `quorate-check` program, and the design of the checkers.
 
-/// [read]: crate::read
-///
 #[doc = include_str!("../docs/cli.md")]
 pub mod cli {}
 

@@ -1,5 +1,3 @@
-//! [design]: manual::design
-//!
 #![cfg_attr(any(not(doctest), feature = "self-describing"), doc = include_str!("../README.md"))]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]

@@ -2,6 +2,7 @@
 
 mod absences;
 mod carry;
+mod collections;
 mod decoder;
 mod differences;
 mod digest;
@@ -36,23 +37,9 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use self::decoder::Decoded;
 use self::encoder::Noted;
 use self::field_counts::{Emptiness, FieldCounts};
+use self::token::PREFIX;
 use crate::bincode::Bincode;
 use crate::codec::{Codec, CodecError};
-
-/// Bincode would read this as a length above 2^63, a variant index above 2^30, or an invalid `bool` or
-/// `Option`. The fifth byte is the version.
-const PREFIX: [u8; 8] = *b"\xFFQSD\x01\xFE\xFD\xFF";
-
-/// The stored name of a field that holds what was the content of a newtype.
-const NEWTYPE: &str = "(newtype)";
-
-/// The name of a collection's type without its path and parameters, such as `Vec`, or `[` for a slice. Serde
-/// presents a `Vec` and a `HashSet` alike, so only this tells them apart.
-fn collection_name<T>() -> &'static str {
-    let name = std::any::type_name::<T>().trim_start_matches('&');
-    let path = name.split_once('<').map_or(name, |(path, _)| path);
-    if path.starts_with('[') { "[" } else { path.rsplit_once(':').map_or(path, |(_, last)| last) }
-}
 
 /// A [`Codec`] for stored values whose types change. It stores fields and variants by name.
 ///
@@ -324,7 +311,7 @@ impl SelfDescribing {
     /// How an encoded value differs from the type that has these [`shapes`](Self::shapes).
     #[doc(hidden)]
     pub fn misfits(bytes: &[u8], shapes: &[Shape]) -> BTreeSet<Misfit> {
-        vocabulary::misfits(bytes, shapes)
+        vocabulary::misfits(bytes, shapes, Self::new().depth_max)
     }
 
     /// Also returns whether the notes are in doubt: serde drops fields unseen from its buffers, and may write

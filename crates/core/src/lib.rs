@@ -1,5 +1,3 @@
-//! [design]: manual::design
-//!
 #![doc = include_str!("../README.md")]
 #![no_std]
 #![forbid(unsafe_code)]

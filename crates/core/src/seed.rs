@@ -56,8 +56,8 @@ pub struct Seed {
     /// Raft's searches slow down to five times this, and those of a running leaderless store to 30 times.
     #[cfg_attr(feature = "humantime", serde(with = "duration"))]
     pub interval: Duration,
-    /// How long the start of an empty leaderless store waits to find or form a cluster: five intervals to a
-    /// day. Default 10 minutes. Raft does not use it, because its start returns at once.
+    /// How long `Store::ready` waits for the empty node of a leaderless store to find a cluster: five intervals
+    /// to a day. Default 10 minutes. The node searches without a limit, as a Raft node does.
     #[cfg_attr(feature = "humantime", serde(with = "duration"))]
     pub timeout: Duration,
     /// This node's failure domain, of 1 to 255 bytes. The autopilot spreads the voters over zones. Default

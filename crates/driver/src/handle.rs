@@ -13,6 +13,8 @@ use std::fmt;
 use std::sync::Arc;
 
 pub use publisher::{Observer, Publisher};
+#[doc(hidden)]
+pub use replicated::reserve_shutdown;
 pub use replicated::{Replicated, UnsafeToStop};
 pub use streams::{Events, Lagged, Watch};
 pub use task::{ShutdownSignal, Task};

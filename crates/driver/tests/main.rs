@@ -7,6 +7,7 @@ mod handle;
 mod init;
 #[cfg(feature = "transport")]
 mod network;
+mod parallel;
 mod probe;
 mod shared_writer;
 mod storage;

@@ -1,6 +1,3 @@
-//! [reports]: manual::reports
-//! [design]: manual::design
-//!
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]

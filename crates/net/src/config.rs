@@ -8,8 +8,6 @@ use quorate_core::{Checkable, InvalidConfig};
 use quorate_transport::ProtocolId;
 use quorate_transport::backend::BODY_MAX_LEAST;
 
-use crate::error::StartError;
-
 /// The limits and timeouts of an [`Endpoint`](crate::Endpoint). The defaults suit a cluster in one region.
 ///
 /// Most deployments set at most these fields:
@@ -67,7 +65,7 @@ pub struct EndpointConfig {
     /// Maximum concurrent incoming calls per protocol. Further calls fail with `Overloaded`. Default: 2,048.
     pub calls_in_max: usize,
     /// Per-protocol overrides, each 1 to [`calls_in_max`](Self::calls_in_max). Use them to bound the memory
-    /// of expensive calls. They do not count a node's `Rpc` to itself. Default: none.
+    /// of expensive calls. A node's `Rpc` to itself counts too. Default: none.
     pub calls_in_of: BTreeMap<ProtocolId, usize>,
     /// Maximum concurrent incoming calls from one peer, across protocols. Further calls fail with
     /// `Overloaded`. Default: 512.
@@ -214,14 +212,9 @@ impl EndpointConfig {
     ///
     /// # Errors
     ///
-    /// [`StartError::Config`] with the first invalid field. Its value is logged as an error.
+    /// The first invalid field.
     #[doc(alias = "validate")]
-    pub fn check(&self) -> Result<(), StartError> {
-        self.check_rules()
-            .map_err(|broken| broken.report("endpoint", |field, range| StartError::Config { field, range }))
-    }
-
-    fn check_rules(&self) -> Result<(), BrokenRule> {
+    pub fn check(&self) -> Result<(), InvalidConfig> {
         let calls_in = 1..=self.calls_in_max;
         let rules: &[Rule<'_>] = &[
             (
@@ -304,38 +297,19 @@ impl EndpointConfig {
 
 impl Checkable for EndpointConfig {
     fn check(&self) -> Result<(), InvalidConfig> {
-        Ok(self.check_rules()?)
+        Self::check(self)
     }
 }
 
 /// A field's name, value and range, and whether the value is in the range.
 pub(crate) type Rule<'a> = (&'static str, &'a dyn Debug, &'static str, bool);
 
-pub(crate) struct BrokenRule {
-    field: &'static str,
-    value: String,
-    range: &'static str,
-}
-
-/// Finds the first rule that does not hold.
-pub(crate) fn check(rules: &[Rule<'_>]) -> Result<(), BrokenRule> {
-    let Some(&(field, value, range, _)) = rules.iter().find(|(.., holds)| !holds) else { return Ok(()) };
-    Err(BrokenRule { field, value: format!("{value:?}"), range })
-}
-
-impl BrokenRule {
-    /// Builds an error from the field and range. The value is logged, because the error types cannot hold it.
-    pub(crate) fn report<E>(self, config: &str, error: fn(&'static str, &'static str) -> E) -> E {
-        let Self { field, value, range } = self;
-        tracing::error!("invalid {config} config: {field} is {value}, but must be {range}");
-        error(field, range)
+/// Reports the first rule that does not hold.
+pub(crate) fn check(rules: &[Rule<'_>]) -> Result<(), InvalidConfig> {
+    for &(field, value, allowed, holds) in rules {
+        InvalidConfig::require(holds, field, value, allowed)?;
     }
-}
-
-impl From<BrokenRule> for InvalidConfig {
-    fn from(BrokenRule { field, value, range }: BrokenRule) -> Self {
-        Self::new(field, format_args!("{value}"), range)
-    }
+    Ok(())
 }
 
 /// Keeps deadline arithmetic from overflowing.

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use quorate_core::{NodeId, Outcome};
+use quorate_core::{InvalidConfig, NodeId, Outcome};
 use quorate_transport::error::Reason;
 use quorate_transport::{Status, StatusCode};
 use thiserror::Error;
@@ -12,14 +12,9 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// A configuration field is out of range. Its value is logged as an error.
-    #[error("invalid endpoint config: {field} must be {range}")]
-    Config {
-        /// The field's name.
-        field: &'static str,
-        /// The allowed range.
-        range: &'static str,
-    },
+    /// A configuration field is out of range.
+    #[error(transparent)]
+    Config(#[from] InvalidConfig),
     /// The peer list contains the local node.
     #[error("node {0} cannot be its own peer; remove it from the peer list")]
     OwnPeer(NodeId),

@@ -25,7 +25,7 @@ use crate::config::EndpointConfig;
 use crate::deadlines::Deadlines;
 use crate::frame::{Assembler, Class, FrameReader, Header, Kind, Line, Outbox, Violation, encode_status};
 use crate::handshake::Hello;
-use crate::services::{Place, Services, Share, Taken};
+use crate::services::{Services, Share, Taken};
 use crate::shared::Visit;
 use crate::stream::Stream;
 use crate::telemetry::{self, Direction, Traffic};
@@ -109,7 +109,6 @@ type Answer = Pin<Box<dyn Future<Output = Result<Body, Status>> + Send>>;
 
 /// What a pending handler counts against the limits.
 struct Held {
-    _place: Place,
     _taken: Taken,
     _running: Arc<()>,
 }

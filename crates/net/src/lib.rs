@@ -1,7 +1,3 @@
-//! [operations]: manual::operations
-//! [design]: manual::design
-//! [wire format]: manual::format
-//!
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]

@@ -6,16 +6,9 @@ pub mod design {}
 #[doc = include_str!("../FORMAT.md")]
 pub mod format {}
 
-/// [metrics and alerts]: #repository
-/// [access level]: #repository
-/// [rotation]: #repository
-/// [trust model]: #repository
-///
 #[cfg_attr(feature = "tls", doc = include_str!("../docs/operations.md"))]
 #[cfg_attr(
     not(feature = "tls"),
     doc = "Operating an endpoint. Enable the `tls` feature to render this page."
 )]
-///
-/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod operations {}

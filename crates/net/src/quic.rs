@@ -19,7 +19,7 @@ use thiserror::Error;
 
 use self::sockets::Sockets;
 use self::writer::Writer;
-use crate::config::{BrokenRule, Rule, check};
+use crate::config::{Rule, check};
 use crate::names::lookup;
 use crate::race::race;
 use crate::stream::{Accepted, Acceptor, Connector, Stream};
@@ -101,14 +101,9 @@ impl Default for QuicConfig {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum QuicError {
-    /// A configuration field is out of range. Its value is logged as an error.
-    #[error("invalid QUIC config: {field} must be {range}")]
-    Config {
-        /// The field's name.
-        field: &'static str,
-        /// The allowed range.
-        range: &'static str,
-    },
+    /// A configuration field is out of range.
+    #[error(transparent)]
+    Config(#[from] InvalidConfig),
     /// The UDP socket could not be bound.
     #[error(
         "cannot bind UDP socket {address}: {source}; check that the address is local and its port is free"
@@ -145,9 +140,7 @@ impl Quic {
         tls: &Tls,
         config: QuicConfig,
     ) -> Result<(QuicConnector, QuicAcceptor), QuicError> {
-        config
-            .check_rules()
-            .map_err(|broken| broken.report("QUIC", |field, range| QuicError::Config { field, range }))?;
+        config.check()?;
         let failed = |source| QuicError::Bind { address: address.to_owned(), source };
         let resolved = lookup(address).await.map_err(failed)?;
         let nowhere = || failed(io::ErrorKind::NotFound.into());
@@ -173,12 +166,6 @@ impl Quic {
 
 impl Checkable for QuicConfig {
     fn check(&self) -> Result<(), InvalidConfig> {
-        Ok(self.check_rules()?)
-    }
-}
-
-impl QuicConfig {
-    fn check_rules(&self) -> Result<(), BrokenRule> {
         let rules: &[Rule<'_>] = &[
             ("keep_alive", &self.keep_alive, "above zero", !self.keep_alive.is_zero()),
             ("idle_max", &self.idle_max, "above keep_alive", self.idle_max > self.keep_alive),
@@ -187,7 +174,9 @@ impl QuicConfig {
         ];
         check(rules)
     }
+}
 
+impl QuicConfig {
     fn transport(&self) -> TransportConfig {
         let mut transport = TransportConfig::default();
         let window = VarInt::from_u32(self.window);

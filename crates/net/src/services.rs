@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use quorate_transport::backend::Registry;
 
-pub(crate) use self::limits::{CallLimits, Place, Share, Taken};
+pub(crate) use self::limits::{CallLimits, Share, Taken};
 use crate::bulk::BulkRegistry;
 use crate::config::EndpointConfig;
 use crate::throttle::Throttle;
@@ -24,7 +24,7 @@ pub(crate) struct Services {
 impl Services {
     pub(crate) fn new(config: &EndpointConfig) -> Self {
         Self {
-            registry: Registry::new(config.calls_in_max),
+            registry: Registry::with_limits(config.calls_in_max, config.calls_in_of.clone()),
             limits: CallLimits::new(config),
             bulk: BulkRegistry::default(),
             warnings: Arc::default(),

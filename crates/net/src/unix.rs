@@ -13,7 +13,7 @@ use thiserror::Error;
 use tokio::net::{UnixListener, UnixStream};
 
 use crate::address::{invalid, trim};
-use crate::config::{BrokenRule, check};
+use crate::config::check;
 use crate::stream::{Accepted, Acceptor, Connector, Stream};
 
 /// Unix domain socket connections. Addresses are file system paths.
@@ -65,14 +65,9 @@ impl Default for UnixConfig {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum UnixError {
-    /// A configuration field is out of range. Its value is logged as an error.
-    #[error("invalid Unix socket config: {field} must be {range}")]
-    Config {
-        /// The field's name.
-        field: &'static str,
-        /// The allowed range.
-        range: &'static str,
-    },
+    /// A configuration field is out of range.
+    #[error(transparent)]
+    Config(#[from] InvalidConfig),
     /// The path is empty.
     #[error("socket path is empty; pass the path of the socket file")]
     PathEmpty,
@@ -121,12 +116,6 @@ quorate_core::impl_has_outcome!(UnixError);
 
 impl Checkable for UnixConfig {
     fn check(&self) -> Result<(), InvalidConfig> {
-        Ok(self.check_rules()?)
-    }
-}
-
-impl UnixConfig {
-    fn check_rules(self) -> Result<(), BrokenRule> {
         check(&[
             ("mode", &format_args!("{:#o}", self.mode), "0 to 0o777", self.mode <= 0o777),
             ("backlog", &self.backlog, "1 to 65,535", self.backlog > 0),
@@ -152,9 +141,7 @@ impl Unix {
     ///
     /// If called outside a Tokio runtime.
     pub fn bind(path: impl AsRef<Path>, config: UnixConfig) -> Result<UnixAcceptor, UnixError> {
-        config.check_rules().map_err(|broken| {
-            broken.report("Unix socket", |field, range| UnixError::Config { field, range })
-        })?;
+        config.check()?;
         let path = path.as_ref().to_owned();
         // The system would choose a name that no file has.
         if path.as_os_str().is_empty() {

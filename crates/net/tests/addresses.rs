@@ -87,19 +87,19 @@ async fn the_first_failure_to_connect_is_a_warning() {
 }
 
 #[test]
-fn a_rejected_setting_is_logged_with_its_value() {
-    let logs = Warnings::capture();
+fn a_rejected_setting_is_reported_with_its_value() {
     let mut config = EndpointConfig::default();
     config.silence_max = Duration::from_millis(1500);
-    assert!(config.check().is_err());
-    logs.assert_has("silence_max is 1.5s, but must be at least twice ping_interval");
+    let error = config.check().unwrap_err().to_string();
+    assert!(error.contains("`silence_max` is 1.5s; allowed: at least twice ping_interval"), "{error}");
     #[cfg(unix)]
     {
         let (directory, mut config) =
             (tempfile::tempdir().unwrap(), quorate_net::connection::UnixConfig::default());
         config.mode = 0o1777;
-        assert!(quorate_net::connection::Unix::bind(directory.path().join("socket"), config).is_err());
-        logs.assert_has("mode is 0o1777, but must be 0 to 0o777");
+        let refused = quorate_net::connection::Unix::bind(directory.path().join("socket"), config);
+        let error = refused.unwrap_err().to_string();
+        assert!(error.contains("`mode` is 0o1777; allowed: 0 to 0o777"), "{error}");
     }
 }
 

@@ -297,7 +297,7 @@ async fn a_config_out_of_range_names_its_field() {
     let mut wrong = EndpointConfig::default();
     wrong.queue_bytes = 5;
     let started = crate::support::builder(1, 1).config(wrong).bind("127.0.0.1:0").await;
-    assert!(matches!(started, Err(StartError::Config { field: "queue_bytes", .. })));
+    assert!(matches!(started, Err(StartError::Config(ref invalid)) if invalid.field() == "queue_bytes"));
     let started = crate::support::builder(1, 1).peer(NodeId::new(1), "x").bind("127.0.0.1:0").await;
     assert!(matches!(started, Err(StartError::OwnPeer(_))));
     let started = crate::support::builder(1, 1).bind("not an address").await;
@@ -319,10 +319,7 @@ fn durations_are_at_most_a_day() {
         for duration in [over, Duration::MAX] {
             let mut wrong = EndpointConfig::default();
             *of(&mut wrong) = duration;
-            assert!(
-                matches!(wrong.check(), Err(StartError::Config { field, .. }) if field == name),
-                "{name}"
-            );
+            assert!(wrong.check().is_err_and(|error| error.field() == name), "{name}");
         }
     }
 }
@@ -341,12 +338,15 @@ async fn a_protocol_may_have_a_lower_limit_of_its_own() {
         Err(CallError::Remote(status)) => assert_eq!(status.code(), StatusCode::Overloaded),
         other => panic!("{other:?}"),
     }
+    let rpc = quorate_transport::Rpc::<(), ()>::named(PROTOCOL);
+    let own = rpc.call(&two, TWO, &()).await.expect_err("a call to the node itself has the same limit");
+    assert_eq!(Err(own), rpc.call(&one, TWO, &()).await);
     stuck.abort();
     answers.dropped().await;
     one.call(TWO, Message::new(PROTOCOL, "now")).await.expect("there is room again");
     let mut wrong = EndpointConfig::default();
     wrong.calls_in_of.insert(PROTOCOL, wrong.calls_in_max + 1);
-    assert!(matches!(wrong.check(), Err(StartError::Config { field: "calls_in_of", .. })));
+    assert_eq!(wrong.check().unwrap_err().field(), "calls_in_of");
 }
 
 #[tokio::test]

@@ -11,7 +11,6 @@ use quorate_net::Endpoint;
 use quorate_net::connection::Connector;
 use quorate_net::quic::{Quic, QuicConfig, QuicError};
 use quorate_net::tls::Tls;
-use quorate_test_support::warnings::Warnings;
 use quorate_transport::error::{Mistrust, Refusal};
 use quorate_transport::{CallError, Lane, Message, Transport};
 use tokio::io::AsyncWrite;
@@ -128,12 +127,16 @@ async fn non_quic_datagrams_are_ignored() {
 
 #[tokio::test]
 async fn limits_out_of_their_range_are_named() {
-    let (logs, tls) = (Warnings::capture(), Authority::new().tls(1));
+    let tls = Authority::new().tls(1);
     let mut config = QuicConfig::default();
     config.idle_max = Duration::from_secs(1);
     let refused = Quic::bind("127.0.0.1:0", &tls, config).await;
-    assert!(matches!(refused, Err(QuicError::Config { field: "idle_max", .. })), "{refused:?}");
-    logs.assert_has("idle_max is 1s, but must be above keep_alive");
+    assert!(
+        matches!(refused, Err(QuicError::Config(ref invalid)) if invalid.field() == "idle_max"),
+        "{refused:?}"
+    );
+    let error = refused.unwrap_err().to_string();
+    assert!(error.contains("`idle_max` is 1s; allowed: above keep_alive"), "{error}");
     let refused = Quic::bind("256.0.0.1:0", &tls, QuicConfig::default()).await;
     assert!(matches!(refused, Err(QuicError::Bind { .. })), "{refused:?}");
 }

@@ -372,7 +372,7 @@ async fn an_adopting_node_meets_the_steps_before_and_after_it_and_no_other_name(
     }
     for (own, adopted) in [(ours, other), (old, ClusterId::new(2))] {
         let started = Endpoint::builder(own, ONE).adopting(adopted).start_client(Lines::default());
-        assert!(matches!(started, Err(StartError::Config { field: "adopting", .. })));
+        assert!(matches!(started, Err(StartError::Config(ref invalid)) if invalid.field() == "adopting"));
     }
 }
 

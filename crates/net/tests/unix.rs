@@ -135,7 +135,7 @@ async fn limits_out_of_their_range_are_named() {
         let mut config = UnixConfig::default();
         change(&mut config);
         match Unix::bind(&path, config) {
-            Err(UnixError::Config { field, .. }) => field,
+            Err(UnixError::Config(error)) => error.field().to_owned(),
             other => panic!("{other:?}"),
         }
     };

@@ -1,7 +1,3 @@
-//! [writing a simulation]: manual::simulation
-//! [checking history files]: quorate_check::manual::cli
-//! [design]: manual::design
-//!
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]

@@ -3,8 +3,6 @@
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 
-/// [seeds]: crate::Seeds
-///
 #[doc = include_str!("../docs/simulation.md")]
 ///
 /// <style>.docblock img { display: none }</style>

@@ -84,3 +84,5 @@ impl AddressError {
         Outcome::NotDone
     }
 }
+
+quorate_core::impl_has_outcome!(AddressError);

@@ -1,4 +1,4 @@
-//! The conformance kit: tests a [`Transport`] implementation against the trait's numbered contract.
+//! The conformance kit: tests a [`Transport`](crate::Transport) implementation against the trait's numbered contract.
 //!
 //! Use [`Members`] if a closure can start a node and dropping the transport stops it. Otherwise implement
 //! [`Cluster`].
@@ -44,96 +44,37 @@ mod addresses;
 mod bandwidth;
 mod bodies;
 mod calls;
+mod case;
+mod cluster;
 mod delivery;
 mod ends;
 mod handlers;
 mod handling;
 mod identity;
 mod life;
+mod measurement;
 mod members;
 mod partitions;
 mod queues;
 mod report;
+mod revision;
 mod steps;
 mod throughput;
 mod tracked;
 mod workload;
 
-use std::fmt;
 use std::future::Future;
-use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-
-use crate::Transport;
-
 use self::bandwidth::{Bandwidth, allowance};
+use self::case::{Case, Stop};
+pub use self::cluster::Cluster;
+use self::cluster::{HANG, NODES};
 pub use self::members::Members;
 pub use self::report::{CaseOutcome, Report, clause};
+pub use self::revision::Revision;
 use self::tracked::Tracked;
 pub use self::workload::{CannotCarry, Workload};
-
-/// A test fixture: several nodes that are peers of each other. Dropping it must stop them.
-///
-/// The provided methods declare optional capabilities. Cases that need a missing capability are reported as
-/// not applicable.
-#[async_trait]
-pub trait Cluster: Send + Sync {
-    /// Returns the transport of the node at zero-based `index`. The kit drops its references before crashing
-    /// that node.
-    fn node(&self, index: usize) -> Arc<dyn Transport>;
-
-    /// Stops a node immediately, as if its process had been killed.
-    async fn crash(&mut self, index: usize);
-
-    /// Restarts a crashed node with the same node ID and a new boot ID, reachable by the others.
-    async fn restart(&mut self, index: usize);
-
-    /// Returns a node's limit on concurrent calls per protocol. The default, `None`, skips clause 19.
-    ///
-    /// The kit makes this many calls at once, so configure a limit of a few dozen.
-    fn calls_max(&self) -> Option<usize> {
-        None
-    }
-
-    /// Returns whether higher-priority lanes overtake lower ones. Default: `true`. Returning `false` skips
-    /// clause 20.
-    fn lanes_apart(&self) -> bool {
-        true
-    }
-
-    /// Returns how long a node may take to notice that a peer has crashed or is cut off. Default: 5 s.
-    ///
-    /// Calls to that peer must end within this time, so leave a margin for a busy machine.
-    fn loss_detection(&self) -> Duration {
-        steps::HANG
-    }
-
-    /// Stops all traffic between two running nodes until [`heal`](Self::heal), and returns `true`.
-    ///
-    /// The default returns `false`, which leaves the partition cases out of the report.
-    async fn partition(&mut self, a: usize, b: usize) -> bool {
-        let _ = (a, b);
-        false
-    }
-
-    /// Ends a [`partition`](Self::partition).
-    async fn heal(&mut self, a: usize, b: usize) {
-        let _ = (a, b);
-    }
-}
-
-/// A fixed set of cases. Each revision includes those before it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-#[non_exhaustive]
-pub enum Revision {
-    /// Clauses 1 to 20, which need only the required methods of [`Transport`].
-    V1,
-    /// Adds addresses, `dial` and throughput, which are clauses 21 to 23.
-    V2,
-}
 
 /// Runs the cases of a revision, each on a new cluster.
 ///
@@ -197,44 +138,10 @@ where
     report
 }
 
-/// The result of a case.
-type Verdict = Result<(), Stop>;
-type Running<'a> = Pin<Box<dyn Future<Output = Verdict> + Send + 'a>>;
-
-/// Why a case ended early.
-enum Stop {
-    /// How the clause was broken.
-    Broken(String),
-    /// Why the clause cannot be tested on this cluster.
-    NotApplicable(String),
-    /// The fixture cannot partition. The case is not reported, because some callers require every outcome to
-    /// be a pass.
-    NoPartitions,
-}
-
-impl From<String> for Stop {
-    fn from(breach: String) -> Self {
-        Self::Broken(breach)
-    }
-}
-
-impl From<&str> for Stop {
-    fn from(breach: &str) -> Self {
-        Self::Broken(breach.to_owned())
-    }
-}
-
-struct Case {
-    revision: Revision,
-    clause: u8,
-    name: &'static str,
-    body: fn(&mut dyn Cluster) -> Running<'_>,
-}
-
 impl Case {
     async fn run(self, cluster: Box<dyn Cluster>) -> Option<CaseOutcome> {
         let mut cluster = Tracked::new(cluster);
-        let slower = cluster.loss_detection().saturating_sub(steps::HANG);
+        let slower = cluster.loss_detection().saturating_sub(HANG);
         let limit = (CASE_MAX + allowance(CASE_BYTES_MAX)).saturating_add(slower.saturating_mul(LOSSES_MAX));
         let verdict = tokio::time::timeout(limit, (self.body)(&mut cluster)).await;
         let verdict = verdict.unwrap_or_else(|_| Err(format!("timed out after {limit:?}").into()));
@@ -284,39 +191,6 @@ fn all() -> Vec<Case> {
     all
 }
 
-/// Builds a case list from clause numbers and function names. The revision is 1 unless it is given first.
-macro_rules! cases {
-    ($revision:ident: $($clause:literal $name:ident),* $(,)?) => {
-        vec![$(Case {
-            revision: super::Revision::$revision,
-            clause: $clause,
-            name: stringify!($name),
-            body: |cluster| Box::pin($name(cluster)),
-        }),*]
-    };
-    ($($clause:literal $name:ident),* $(,)?) => {
-        cases![V1: $($clause $name),*]
-    };
-}
-use cases;
-
-fn ensure(holds: bool, breach: impl FnOnce() -> String) -> Verdict {
-    if holds { Ok(()) } else { Err(Stop::Broken(breach())) }
-}
-
-/// Adds context to an unexpected error.
-trait During<T> {
-    fn during(self, what: &str) -> Result<T, String>;
-}
-
-impl<T, E: fmt::Debug> During<T> for Result<T, E> {
-    fn during(self, what: &str) -> Result<T, String> {
-        self.map_err(|error| format!("{what}: {error:?}"))
-    }
-}
-
-/// Nodes per case.
-const NODES: usize = 3;
 const BREACH_CHARS_MAX: usize = 300;
 const CASE_MAX: Duration = Duration::from_secs(60);
 /// What the largest case transfers: a request and a response of 4 MiB.

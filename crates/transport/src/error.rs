@@ -403,8 +403,4 @@ impl fmt::Display for StatusCode {
     }
 }
 
-quorate_core::impl_has_outcome!(AddressError, CallError, RegisterError, SendError, Status);
-#[cfg(feature = "self-describing")]
-quorate_core::impl_has_outcome!(RpcError);
-#[cfg(feature = "channel")]
-quorate_core::impl_has_outcome!(crate::channel::StartError);
+quorate_core::impl_has_outcome!(CallError, RegisterError, SendError, Status);

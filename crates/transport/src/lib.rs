@@ -1,55 +1,19 @@
-// The first definition of a label wins, so an item whose feature is off links to the table of features.
-#![cfg_attr(not(feature = "bincode"), doc = "[`Bincode`]: #features")]
-#![cfg_attr(not(feature = "self-describing"), doc = "[`Rpc`]: #features")]
-#![cfg_attr(not(feature = "channel"), doc = "[`channel::Config`]: #features")]
-#![cfg_attr(not(feature = "channel"), doc = "[`ChannelTransport`]: #features")]
-#![cfg_attr(not(feature = "codec"), doc = "[`Codec`]: #features")]
-#![cfg_attr(not(feature = "conformance"), doc = "[`conformance`]: #features")]
-#![cfg_attr(not(feature = "faulty"), doc = "[`Faulty`]: #features")]
-#![cfg_attr(not(feature = "letter"), doc = "[`Letter`]: #features")]
-#![cfg_attr(not(feature = "memory"), doc = "[`MemoryNetwork`]: #features")]
-#![cfg_attr(not(feature = "metrics"), doc = "[`Metered`]: #features")]
-#![cfg_attr(not(feature = "postcard"), doc = "[`Postcard`]: #features")]
-#![cfg_attr(not(feature = "self-describing"), doc = "[`SelfDescribing`]: #features")]
-#![cfg_attr(not(feature = "tracing"), doc = "[`Traced`]: #features")]
-//! [tutorial]: manual::tutorial
-//! [design]: manual::design
-//! [`backend::Registry`]: backend::Registry
-//! [`Bincode`]: codec::Bincode
-//! [`Body`]: Body
-//! [`channel::Config`]: channel::Config
-//! [`ChannelTransport`]: channel::ChannelTransport
-//! [`Codec`]: codec::Codec
-//! [`conformance`]: conformance
-//! [`Faulty`]: faulty::Faulty
-//! [`Handler`]: Handler
-//! [`Lane`]: Lane
-//! [`Letter`]: backend::Letter
-//! [`MemoryNetwork`]: MemoryNetwork
-//! [`Message`]: Message
-//! [`Metered`]: telemetry::Metered
-//! [`PeerEvents`]: PeerEvents
-//! [`Postcard`]: codec::Postcard
-//! [`Rpc`]: Rpc
-//! [`SelfDescribing`]: codec::SelfDescribing
-//! [`Traced`]: telemetry::Traced
-//! [`Transport`]: Transport
-//! [`Transport::call`]: Transport::call
-//! [`Transport::check_peer_address`]: Transport::check_peer_address
-//! [`Transport::dial`]: Transport::dial
-//! [`Transport::has_peer_address`]: Transport::has_peer_address
-//! [`Transport::remove_peer_address`]: Transport::remove_peer_address
-//! [`Transport::resolve_seed`]: Transport::resolve_seed
-//! [`Transport::set_peer_address`]: Transport::set_peer_address
-//! [`Transport::suspend_peer`]: Transport::suspend_peer
-//! [`Transport::try_send`]: Transport::try_send
-//! [`quorate-net`]: #repository
-//! [`quorate-resilience`]: #repository
-//!
 #![cfg_attr(any(not(doctest), all(feature = "memory", feature = "self-describing")), doc = include_str!("../README.md"))]
-#![doc = "\n<style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>"]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
+// The README links to items of these features.
+#![cfg_attr(
+    not(all(
+        feature = "channel",
+        feature = "conformance",
+        feature = "faulty",
+        feature = "metrics",
+        feature = "postcard",
+        feature = "self-describing",
+        feature = "tracing"
+    )),
+    allow(rustdoc::broken_intra_doc_links)
+)]
 
 mod access;
 mod address;

@@ -84,6 +84,8 @@ pub struct Registry {
 
 #[derive(Default)]
 struct Table {
+    /// The protocols that have a limit of their own in place of `calls_max`.
+    limits: BTreeMap<ProtocolId, usize>,
     entries: BTreeMap<ProtocolId, Arc<Entry>>,
     closed: bool,
 }
@@ -94,6 +96,7 @@ struct Entry {
     needs_task: bool,
     /// Calls in progress, each of which holds one [`Permit`].
     calls: AtomicUsize,
+    calls_max: usize,
 }
 
 impl Entry {
@@ -107,6 +110,12 @@ impl Registry {
     /// [`StatusCode::Overloaded`].
     pub fn new(calls_max: usize) -> Self {
         Self { table: Arc::default(), calls_max }
+    }
+
+    /// For `quorate-net`: a table in which some protocols have a limit of their own.
+    #[doc(hidden)]
+    pub fn with_limits(calls_max: usize, limits: BTreeMap<ProtocolId, usize>) -> Self {
+        Self { table: Arc::new(RwLock::new(Table { limits, ..Table::default() })), calls_max }
     }
 
     /// Registers the handler for a protocol.
@@ -128,7 +137,9 @@ impl Registry {
         if table.entries.contains_key(&protocol) {
             return Err(RegisterError::Taken(protocol));
         }
-        table.entries.insert(protocol, Arc::new(Entry { handler, needs_task, calls: AtomicUsize::new(0) }));
+        let calls_max = table.limits.get(&protocol).copied().unwrap_or(self.calls_max);
+        let entry = Entry { handler, needs_task, calls: AtomicUsize::new(0), calls_max };
+        table.entries.insert(protocol, Arc::new(entry));
         let registry = Arc::downgrade(&self.table);
         Ok(Registration::new(move || {
             let removed = registry.upgrade().and_then(|table| {
@@ -176,15 +187,7 @@ impl Registry {
                     format!("protocol {protocol} is for members, but the caller has a client's credential");
                 Err(Status::new(StatusCode::Rejected, text))
             }
-            Some(entry) => Permit::take(entry, self.calls_max).ok_or_else(|| {
-                Status::new(
-                    StatusCode::Overloaded,
-                    format!(
-                        "protocol {protocol} is busy, retry later: {} calls are in progress",
-                        self.calls_max
-                    ),
-                )
-            }),
+            Some(entry) => Permit::take(entry, protocol),
         };
         async move {
             let permit = permit?;
@@ -242,12 +245,14 @@ impl fmt::Debug for Registry {
 struct Permit(Arc<Entry>);
 
 impl Permit {
-    fn take(entry: Arc<Entry>, max: usize) -> Option<Self> {
+    fn take(entry: Arc<Entry>, protocol: ProtocolId) -> Result<Self, Status> {
+        let max = entry.calls_max;
         if entry.calls.fetch_add(1, Ordering::Relaxed) >= max {
             entry.calls.fetch_sub(1, Ordering::Relaxed);
-            return None;
+            let text = format!("protocol {protocol} is busy, retry later: {max} calls are in progress");
+            return Err(Status::new(StatusCode::Overloaded, text));
         }
-        Some(Self(entry))
+        Ok(Self(entry))
     }
 }
 

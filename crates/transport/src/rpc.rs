@@ -193,6 +193,12 @@ impl<Request, Response> Rpc<Request, Response> {
         Self { timeout, ..self }
     }
 
+    /// For `quorate`, whose routed call shares the timeout among its attempts.
+    #[doc(hidden)]
+    pub const fn timeout(self) -> Duration {
+        self.timeout
+    }
+
     /// Sets the lane of the calls.
     #[must_use]
     pub const fn on_lane(self, lane: Lane) -> Self {
@@ -257,6 +263,8 @@ impl RpcError {
         }
     }
 }
+
+quorate_core::impl_has_outcome!(RpcError);
 
 struct Server<F, Request, Response> {
     handler: F,

@@ -316,7 +316,7 @@ async fn an_invalid_setting_is_reported_with_its_value() {
     config.frame_bytes_max = 100;
     let (sender, receiver) = (Publisher(Broker::default(), ONE), Subscription(mpsc::unbounded_channel().1));
     let error = ChannelTransport::start(config, sender, receiver).unwrap_err();
-    assert_eq!(error.to_string(), "invalid channel config: frame_bytes_max is 100, but must be at least 256");
+    assert_eq!(error.to_string(), "invalid config: `frame_bytes_max` is 100; allowed: at least 256");
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,6 @@ use std::fmt;
 
 use quorate_core::{Checkable, InvalidConfig, StoreId};
 
-use crate::Error;
 use crate::format::{GROUP_HEADER, RECORD_HEADER, SEGMENT_HEADER};
 
 /// Sizes and limits of a [`Log`](crate::Log). The defaults suit a disk of several gigabytes and records of up
@@ -52,7 +51,7 @@ pub struct Config {
 
     /// Size limit of the write buffer in bytes: at least `record_bytes_max + 1024`. Default: 64 MiB.
     ///
-    /// Compaction adds its copies on top. After [`Error::Full`], removals may add up to twice the limit.
+    /// Compaction adds its copies on top. After [`Full`](crate::Error::Full), removals may add up to twice the limit.
     pub stage_bytes_max: usize,
 
     /// Maximum number of streams: at least 1. Default: 1,048,576. Each takes about 150 bytes of memory.
@@ -71,7 +70,7 @@ pub struct Config {
 
 impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
-        self.rules().map_err(|(field, value, allowed)| InvalidConfig::new(field, value, allowed))
+        self.validate()
     }
 }
 
@@ -95,17 +94,9 @@ impl Config {
         }
     }
 
-    pub(crate) fn validate(&self) -> Result<(), Error> {
-        self.rules().map_err(|(field, value, allowed)| Error::Config {
-            field,
-            reason: format!("{value} is not {allowed}"),
-        })
-    }
-
-    /// Fails with the first invalid field, its value and the values that it allows.
-    fn rules(&self) -> Result<(), (&'static str, u64, String)> {
+    pub(crate) fn validate(&self) -> Result<(), InvalidConfig> {
         let require = |holds: bool, field, value: u64, allowed: fmt::Arguments<'_>| {
-            if holds { Ok(()) } else { Err((field, value, allowed.to_string())) }
+            InvalidConfig::require(holds, field, value, allowed)
         };
         let at_most =
             |field, value: u64, max: u64| require(value <= max, field, value, format_args!("at most {max}"));

@@ -1,6 +1,6 @@
 use std::io;
 
-use quorate_core::{Outcome, StoreId};
+use quorate_core::{InvalidConfig, Outcome, StoreId};
 
 use crate::StreamId;
 use crate::format::VERSION;
@@ -21,13 +21,8 @@ pub enum Error {
     Locked,
 
     /// A field of [`Config`](crate::Config) is out of range. The log was not opened.
-    #[error("invalid log config field `{field}`: {reason}")]
-    Config {
-        /// The field.
-        field: &'static str,
-        /// The value and its allowed range.
-        reason: String,
-    },
+    #[error(transparent)]
+    Config(#[from] InvalidConfig),
 
     /// An I/O error while reading, listing or opening. The log is unchanged and the call can be repeated.
     #[error(

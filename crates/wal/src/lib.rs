@@ -1,9 +1,3 @@
-//! [operations]: manual::operations
-//! [full disk]: manual::operations#recover-from-a-full-disk
-//! [deleted]: manual::operations#moved-and-deleted-files
-//! [design]: manual::design
-//! [format]: manual::format
-//!
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]

@@ -150,7 +150,7 @@ fn limits_are_typed_and_nothing_is_staged() {
 #[test]
 fn config_names_the_field_that_is_wrong() {
     let refused = |config: Config| match Log::with_disk(SimulatedDisk::new(1), config) {
-        Err(Error::Config { field, .. }) => field,
+        Err(Error::Config(error)) => error.field().to_owned(),
         other => panic!("{other:?}"),
     };
     assert_eq!(refused(Config { segment_bytes: 1000, ..Config::default() }), "segment_bytes");

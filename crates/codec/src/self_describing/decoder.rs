@@ -10,9 +10,8 @@ use serde::de::value::SeqDeserializer;
 use serde::de::{Deserialize, Deserializer, Error as _, Expected, Visitor};
 
 use self::access::{Fields, Items, Named, Variant, VariantEntry};
-use super::NEWTYPE;
 use super::error::{Depth, Error, Result};
-use super::token::{self, NAME_MAX, Reader, Token};
+use super::token::{self, NAME_MAX, NEWTYPE, Reader, Token};
 
 pub(super) struct Decoded<T> {
     pub(super) value: T,

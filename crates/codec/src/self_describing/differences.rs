@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::Schema;
 
-use super::NEWTYPE;
 use super::notes::Note;
+use super::token::NEWTYPE;
 use super::tree::{Content, Entry, Node, by_key, in_order_of};
 
 /// Occurrences of one field that differ in the same way. The type treats them alike, so one test serves for

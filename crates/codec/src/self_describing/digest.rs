@@ -11,7 +11,7 @@ use quorate_core::internal::splitmix;
 use serde::ser::{self, Serialize, Serializer};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::collection_name;
+use super::collections::collection_name;
 use super::error::{Depth, Error, Result};
 
 pub(super) fn digest<T: Serialize + ?Sized>(value: &T, depth_max: usize) -> Result<u64> {

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use quorate_core::internal::Scratch;
 use serde::ser::{self, Serialize, Serializer};
 
+use super::collections::collection_name;
 use super::error::{Depth, Error, Result};
 use super::notes::{Note, Notes, is_tag};
-use super::token::{self, Writer};
-use super::{NEWTYPE, collection_name};
+use super::token::{self, NEWTYPE, Writer};
 
 /// How often `skip_serializing_if` has left out each field.
 pub(super) type Skipped = BTreeMap<&'static str, u64>;

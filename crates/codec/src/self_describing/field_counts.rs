@@ -22,8 +22,7 @@ use quorate_core::Schema;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::error::Result;
-use super::token::{END, Reader, Token};
-use super::{NEWTYPE, PREFIX};
+use super::token::{END, NEWTYPE, PREFIX, Reader, Token};
 
 /// A path, which is a hash of the names that lead to a struct or map, and the name of one of its fields.
 pub(super) type Site<'a> = (u64, &'a str);

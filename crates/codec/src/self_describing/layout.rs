@@ -20,7 +20,7 @@ use serde::de::{
     VariantAccess, Visitor,
 };
 
-use super::collection_name;
+use super::collections::collection_name;
 use super::error::{Error, Result};
 use super::filler::Filler;
 

@@ -8,11 +8,10 @@ use std::collections::BTreeSet;
 
 use quorate_core::schema::Dropped;
 
-use super::PREFIX;
 use super::encoder::{Noted, Skipped};
 use super::error::Result;
 use super::field_counts::{Emptiness, FieldCounts, Sample, Site, Tally, shape_of};
-use super::token::{END, MAP, SEQUENCE, TRUE, UNIT, Writer};
+use super::token::{END, MAP, PREFIX, SEQUENCE, TRUE, UNIT, Writer};
 
 /// What the user's type makes of an edited copy of the stored value.
 #[derive(Clone, Copy)]

@@ -4,8 +4,14 @@ use quorate_core::internal::Scratch;
 use serde::de::Unexpected;
 use smallvec::SmallVec;
 
-use super::PREFIX;
 use super::error::{Error, Result};
+
+/// Bincode would read this as a length above 2^63, a variant index above 2^30, or an invalid `bool` or
+/// `Option`. The fifth byte is the version.
+pub(super) const PREFIX: [u8; 8] = *b"\xFFQSD\x01\xFE\xFD\xFF";
+
+/// The stored name of a field that holds what was the content of a newtype.
+pub(super) const NEWTYPE: &str = "(newtype)";
 
 // Each of these starts a range of tags. The offset in the range is a number, a length or an index.
 const SMALL: u8 = 0x00;

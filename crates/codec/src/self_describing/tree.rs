@@ -6,10 +6,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 
-use super::PREFIX;
 use super::error::Result;
 use super::notes::{Note, Notes};
-use super::token::{END, MAP, Reader, SEQUENCE, SOME, Token, VARIANT, Writer};
+use super::token::{END, MAP, PREFIX, Reader, SEQUENCE, SOME, Token, VARIANT, Writer};
 
 /// One value of an encoding.
 #[derive(Clone)]

@@ -7,8 +7,7 @@ use quorate_core::schema::{Misfit, Scalar, Shape, ShapeKind};
 
 use super::error::{Depth, Error, Result};
 use super::layout::{ASK_FOR_MISSING, ASK_FOR_TAG, ASK_FOR_VARIANTS, Kind, Node};
-use super::token::{END, NONE, Reader, Token, UNIT};
-use super::{NEWTYPE, PREFIX, SelfDescribing};
+use super::token::{END, NEWTYPE, NONE, PREFIX, Reader, Token, UNIT};
 
 /// A child that accepts any value.
 const ANY: u32 = u32::MAX;
@@ -122,9 +121,9 @@ fn below(path: &[usize], child: usize) -> Vec<usize> {
 }
 
 /// A value in another encoding has no misfits.
-pub(super) fn misfits(bytes: &[u8], shapes: &[Shape]) -> BTreeSet<Misfit> {
+pub(super) fn misfits(bytes: &[u8], shapes: &[Shape], depth_max: usize) -> BTreeSet<Misfit> {
     let Some(body) = bytes.strip_prefix(&PREFIX) else { return BTreeSet::new() };
-    let depth = Depth::new(SelfDescribing::new().depth_max);
+    let depth = Depth::new(depth_max);
     let mut walk = Walk {
         reader: Reader::new(body),
         depth,

@@ -53,7 +53,7 @@ pub trait Replicated: Handle {
     /// The first refusal after `limit`. The node keeps running.
     fn shutdown_when_safe(&self, limit: Duration) -> impl Future<Output = Result<Stop, UnsafeToStop>> + Send {
         async move {
-            retry(self, SHUTDOWN_RESERVATION, limit).await?;
+            reserve_shutdown(self, limit).await?;
             Ok(self.shutdown().await)
         }
     }
@@ -91,6 +91,15 @@ impl UnsafeToStop {
 }
 
 quorate_core::impl_has_outcome!(UnsafeToStop);
+
+/// The first half of [`Replicated::shutdown_when_safe`], for a node that has more to do before it stops.
+#[doc(hidden)]
+pub async fn reserve_shutdown(
+    node: &(impl Replicated + ?Sized),
+    limit: Duration,
+) -> Result<(), UnsafeToStop> {
+    retry(node, SHUTDOWN_RESERVATION, limit).await
+}
 
 async fn retry(
     node: &(impl Replicated + ?Sized),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use quorate_core::internal::with_sources;
 use tokio::sync::watch;
 
 use super::{Stop, Unhealthy, running};
@@ -72,6 +73,7 @@ impl Task {
     pub fn health(&self) -> Result<(), Unhealthy> {
         let is_dropped = self.stopped.has_changed().is_err();
         let reason = self.stopped.borrow().clone().or(is_dropped.then_some(Stop::Runtime));
+        let reason = reason.map(|stop| with_sources(&stop));
         running(reason.as_ref(), *self.is_stopping.borrow())
     }
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use quorate_core::{BootId, ClusterId, NodeId};
+use quorate_core::{BootId, ClusterId, InvalidConfig, NodeId};
 use quorate_driver::simulation;
 use quorate_transport::NodeIdentity;
 use quorate_transport::error::Refusal;
@@ -202,11 +202,11 @@ impl Builder {
     ) -> Result<Endpoint, StartError> {
         let Self { cluster, adopted, node, boot, config, peers, advertised, .. } = self;
         config.check()?;
-        if adopted.is_some_and(|name| !name.is_named() || (cluster.is_named() && cluster != name)) {
-            return Err(StartError::Config {
-                field: "adopting",
-                range: "a named ID, for a cluster that has no name yet",
-            });
+        if let Some(name) =
+            adopted.filter(|name| !name.is_named() || (cluster.is_named() && cluster != *name))
+        {
+            let allowed = "a named ID, for a cluster that has no name yet";
+            return Err(InvalidConfig::new("adopting", name, allowed).into());
         }
         if peers.contains_key(&node) {
             return Err(StartError::OwnPeer(node));

@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use super::{AbortOnDrop, Answer, Event, Held, InProgress, Inbound, Postponed, Receiving, Runner, weight};
 use crate::bulk::BulkOpen;
 use crate::frame::{Class, Frame, Header, Kind, Violation, detached, encode_status};
-use crate::services::Place;
 
 /// Incoming frame processing.
 impl Inbound {
@@ -129,10 +128,9 @@ impl Inbound {
         let lane = header.lane;
         let urgency = call.lane;
         let len = call.body.len();
-        let place = match self.admit(&call) {
-            Ok(place) => place,
-            Err(status) => return self.answer(request, lane, Err(status)),
-        };
+        if let Err(status) = self.admit(&call) {
+            return self.answer(request, lane, Err(status));
+        }
         let expires = call.deadline.and_then(|deadline| now.checked_add(deadline));
         let waker = (!self.services.registry.needs_task(call.protocol)).then(|| self.wakers.take(request));
         let mut answer = Box::pin(self.services.registry.answer(self.peer, call));
@@ -142,14 +140,13 @@ impl Inbound {
             None => answer.as_mut().poll(cx),
         };
         if let Poll::Ready(result) = polled {
-            drop((answer, place));
+            drop(answer);
             if let Some(waker) = waker {
                 self.wakers.give_back(waker);
             }
             return self.answer(request, lane, result);
         }
-        let held =
-            Held { _place: place, _taken: self.share.take(urgency, len), _running: self.running.clone() };
+        let held = Held { _taken: self.share.take(urgency, len), _running: self.running.clone() };
         let runner = match waker {
             Some(waker) => Runner::Polled { answer, waker, _held: held },
             None => self.spawn(request, answer, held),
@@ -178,13 +175,12 @@ impl Inbound {
 
     /// Whether a call may begin.
     #[inline]
-    fn admit(&self, call: &Incoming) -> Result<Place, Status> {
+    fn admit(&self, call: &Incoming) -> Result<(), Status> {
         if self.is_leaving {
             return Err(Status::new(StatusCode::Rejected, "the node is shutting down; use another node"));
         }
         self.check_orphans()?;
-        self.share.check(call.lane, call.body.len())?;
-        self.services.limits.place(call.protocol)
+        self.share.check(call.lane, call.body.len())
     }
 
     /// Limits handlers that keep running after cancellation.

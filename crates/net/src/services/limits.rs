@@ -3,29 +3,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use quorate_core::NodeId;
-use quorate_transport::{Lane, ProtocolId, Status, StatusCode};
+use quorate_transport::{Lane, Status, StatusCode};
 
 use crate::config::EndpointConfig;
 
-/// Per-protocol and per-peer limits on calls in progress. Clones share the counts.
+/// Per-peer limits on calls in progress. Clones share the counts. The registry has the protocols' limits.
 #[derive(Clone)]
 pub(crate) struct CallLimits(Arc<Inner>);
 
 struct Inner {
-    protocols: BTreeMap<ProtocolId, Arc<Limit>>,
     /// The usage of each connected peer.
     peers: Mutex<BTreeMap<NodeId, Weak<Share>>>,
     peer_calls_max: usize,
     peer_bytes_max: usize,
 }
-
-struct Limit {
-    calls: AtomicUsize,
-    max: usize,
-}
-
-/// A permit for one call under its protocol's limit.
-pub(crate) struct Place(Option<Arc<Limit>>);
 
 /// One peer's usage across its connections. Control calls are counted separately so that others cannot starve
 /// them.
@@ -51,9 +42,7 @@ pub(crate) struct Taken {
 
 impl CallLimits {
     pub(crate) fn new(config: &EndpointConfig) -> Self {
-        let limit = |max: &usize| Arc::new(Limit { calls: AtomicUsize::new(0), max: *max });
         Self(Arc::new(Inner {
-            protocols: config.calls_in_of.iter().map(|(protocol, max)| (*protocol, limit(max))).collect(),
             peers: Mutex::default(),
             peer_calls_max: config.peer_calls_max,
             peer_bytes_max: config.peer_bytes_max,
@@ -75,30 +64,6 @@ impl CallLimits {
         });
         peers.insert(peer, Arc::downgrade(&share));
         share
-    }
-
-    /// Acquires a permit for a call of this protocol, if one is free.
-    #[inline]
-    pub(crate) fn place(&self, protocol: ProtocolId) -> Result<Place, Status> {
-        let Some(limit) = self.0.protocols.get(&protocol) else { return Ok(Place(None)) };
-        let place = Place(Some(limit.clone()));
-        if limit.calls.fetch_add(1, Ordering::Relaxed) < limit.max {
-            Ok(place)
-        } else {
-            let text = format!(
-                "{} calls of protocol {protocol} are in progress (calls_in_of); retry later",
-                limit.max
-            );
-            Err(Status::new(StatusCode::Overloaded, text))
-        }
-    }
-}
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        if let Some(limit) = &self.0 {
-            limit.calls.fetch_sub(1, Ordering::Relaxed);
-        }
     }
 }
 

@@ -86,26 +86,15 @@ impl Config {
         self
     }
 
-    pub(super) fn validate(&self) -> Result<(), StartError> {
-        self.rules().map_err(Invalid::into_start_error)
-    }
-
     /// The further rules of a channel that routes by address.
-    pub(super) fn validate_at(&self, address: &str) -> Result<(), StartError> {
-        if !envelope::is_address(address) {
-            let range = envelope::ADDRESS_RULE.to_owned();
-            return Err(StartError::Config { field: "address", value: format!("{address:?}"), range });
-        }
-        if !self.peers.is_empty() {
-            let range =
-                "empty, because a peer needs an address; call `set_peer_address` or `dial`".to_owned();
-            return Err(StartError::Config { field: "peers", value: format!("{:?}", self.peers), range });
-        }
+    pub(super) fn validate_at(&self, address: &str) -> Result<(), InvalidConfig> {
+        InvalidConfig::require(envelope::is_address(address), "address", address, envelope::ADDRESS_RULE)?;
+        let allowed = "empty, because a peer needs an address; call `set_peer_address` or `dial`";
+        InvalidConfig::require(self.peers.is_empty(), "peers", &self.peers, allowed)?;
         check("frame_bytes_max", self.frame_bytes_max, envelope::FRAME_BYTES_LEAST..=usize::MAX)
-            .map_err(Invalid::into_start_error)
     }
 
-    fn rules(&self) -> Result<(), Invalid> {
+    pub(super) fn validate(&self) -> Result<(), InvalidConfig> {
         check("loss_timeout", self.loss_timeout, Duration::from_millis(6)..=Duration::from_secs(3600))?;
         check("frame_bytes_max", self.frame_bytes_max, 256..=1 << 20)?;
         check("body_max", self.body_max, BODY_MAX_LEAST..=1 << 30)?;
@@ -116,21 +105,7 @@ impl Config {
 
 impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
-        self.rules().map_err(|Invalid { field, value, range }| {
-            InvalidConfig::new(field, format_args!("{value}"), range)
-        })
-    }
-}
-
-struct Invalid {
-    field: &'static str,
-    value: String,
-    range: String,
-}
-
-impl Invalid {
-    fn into_start_error(self) -> StartError {
-        StartError::Config { field: self.field, value: self.value, range: self.range }
+        self.validate()
     }
 }
 
@@ -138,17 +113,9 @@ impl Invalid {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// A setting is out of range.
-    #[error("invalid channel config: {field} is {value}, but must be {range}")]
-    #[non_exhaustive]
-    Config {
-        /// The field of [`Config`], or `address`.
-        field: &'static str,
-        /// The rejected value.
-        value: String,
-        /// The bound that it violates.
-        range: String,
-    },
+    /// A field of [`Config`], or the `address`, is out of range.
+    #[error(transparent)]
+    Config(#[from] InvalidConfig),
     /// The operating system's random number generator failed.
     #[error("cannot generate a boot ID: {0}")]
     Random(String),
@@ -161,17 +128,19 @@ impl StartError {
     }
 }
 
+quorate_core::impl_has_outcome!(StartError);
+
 fn check<T: PartialOrd + Debug>(
     field: &'static str,
     value: T,
     range: RangeInclusive<T>,
-) -> Result<(), Invalid> {
+) -> Result<(), InvalidConfig> {
     let range = match range.into_inner() {
         (min, _) if value < min => format!("at least {min:?}"),
         (_, max) if value > max => format!("at most {max:?}"),
         _ => return Ok(()),
     };
-    Err(Invalid { field, value: format!("{value:?}"), range })
+    Err(InvalidConfig::new(field, value, range))
 }
 
 /// The defaults, as functions because serde needs those.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_core::{ClusterId, NodeId};
 
-use super::frame::{FrameError, take_bytes};
+use super::frame::{FrameError, VERSION_ENVELOPE, take_bytes};
 
 pub(super) struct Envelope {
     /// The sender's address.
@@ -45,7 +45,7 @@ impl Envelope {
             Content::Identity(_) => 2,
         };
         let mut out = BytesMut::new();
-        out.put_slice(&[VERSION, kind]);
+        out.put_slice(&[VERSION_ENVELOPE, kind]);
         put_address(&self.reply_to, &mut out);
         match &self.content {
             Content::Frame(frame) => out.put_slice(frame),
@@ -61,7 +61,7 @@ impl Envelope {
 
     pub(super) fn decode(mut bytes: Bytes) -> Result<Self, FrameError> {
         let version = bytes.try_get_u8()?;
-        if version != VERSION {
+        if version != VERSION_ENVELOPE {
             return Err(FrameError::NoEnvelope(version));
         }
         let kind = bytes.try_get_u8()?;
@@ -100,8 +100,6 @@ fn take_address(bytes: &mut Bytes) -> Result<Arc<str>, FrameError> {
     }
 }
 
-/// Version 1. The top bit distinguishes an envelope from a bare frame.
-pub(super) const VERSION: u8 = 0x81;
 /// What [`is_address`] accepts.
 pub(super) const ADDRESS_RULE: &str = "1 to 255 bytes without control characters";
 /// The lowest frame limit. It leaves room for a frame beside the longest address.

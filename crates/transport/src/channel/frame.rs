@@ -6,7 +6,6 @@ use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use quorate_core::{BootId, ClusterId, NodeId};
 use thiserror::Error;
 
-use super::envelope;
 use crate::{Access, Lane, ProtocolId};
 
 /// A frame without fragments is a heartbeat or an acknowledgement.
@@ -130,7 +129,7 @@ impl Frame {
         let received_bytes = bytes.len();
         let version = match bytes.try_get_u8()? {
             known @ (VERSION_SINGLE | VERSION_BATCH) => known,
-            envelope::VERSION => return Err(FrameError::Envelope),
+            VERSION_ENVELOPE => return Err(FrameError::Envelope),
             other => return Err(FrameError::Version(other)),
         };
         let kind = bytes.try_get_u8()?;
@@ -287,6 +286,8 @@ fn flag(bytes: &mut Bytes) -> Result<bool, FrameError> {
 const VERSION_SINGLE: u8 = 1;
 /// A frame with any number of fragments.
 const VERSION_BATCH: u8 = 2;
+/// Version 1 of the envelope. The top bit distinguishes it from a bare frame.
+pub(super) const VERSION_ENVELOPE: u8 = 0x81;
 const PING: u8 = 0;
 const PONG: u8 = 1;
 const FRAGMENT: u8 = 2;

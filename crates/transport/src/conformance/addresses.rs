@@ -5,9 +5,10 @@ use std::time::Duration;
 use quorate_core::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::case::{Case, Stop, Verdict, cases, ensure};
+use super::cluster::Cluster;
 use super::handlers::{Answerer, register};
 use super::steps::{PAUSE, after_loss, pair, reach_again};
-use super::{Case, Cluster, Stop, Verdict, cases, ensure};
 use crate::Transport;
 use crate::error::{AddressError, Refusal};
 

@@ -1,13 +1,7 @@
-//! Measures the network once for each run, so that a slow transfer is not taken for a lost one.
+//! The measured bandwidth of a run, and the time that it allows a transfer.
 
 use std::fmt;
 use std::time::Duration;
-
-use tokio::time::{Instant, timeout};
-
-use super::Cluster;
-use super::handlers::{Answerer, Ask, register};
-use super::steps::{pair, reach};
 
 /// The bytes per second that one node sends to another.
 #[derive(Clone, Copy, Debug)]
@@ -19,29 +13,6 @@ tokio::task_local! {
 }
 
 impl Bandwidth {
-    /// Times ever larger requests, until one is slow enough for its round trip not to matter.
-    ///
-    /// Returns `None` if they take no time, as on a paused clock, or if the first fails. The cases report
-    /// such a failure.
-    pub(super) async fn measure(cluster: &dyn Cluster) -> Option<Self> {
-        let (one, two, to) = pair(cluster);
-        let (answerer, _answering) = Answerer::new();
-        let _registered = register(&*two, answerer).ok()?;
-        reach(&*one, to).await;
-        let mut measured = None;
-        for bytes in REQUEST_BYTES {
-            let request = Ask::Sized.message(0, vec![7; bytes]);
-            let began = Instant::now();
-            let Ok(Ok(_)) = timeout(REQUEST_TIME_MAX, one.call(to, request)).await else { break };
-            let took = began.elapsed();
-            measured = (bytes as u64 * 1_000_000).checked_div(took.as_micros() as u64).map(Self);
-            if took >= REQUEST_TIME_ENOUGH {
-                break;
-            }
-        }
-        measured
-    }
-
     /// Runs a case whose time limits allow for this measurement.
     pub(super) async fn scope<T>(measured: Option<Self>, case: impl Future<Output = T>) -> T {
         MEASURED.scope(measured, case).await
@@ -67,9 +38,3 @@ pub(super) fn allowance(bytes: usize) -> Duration {
         None => Duration::ZERO,
     }
 }
-
-/// Each is eight times the one before, so one that follows a quick request ends well within
-/// [`REQUEST_TIME_MAX`].
-const REQUEST_BYTES: [usize; 3] = [16 << 10, 128 << 10, 1 << 20];
-const REQUEST_TIME_ENOUGH: Duration = Duration::from_secs(1);
-const REQUEST_TIME_MAX: Duration = Duration::from_secs(16);

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 
+use super::case::{Case, During, Stop, Verdict, cases, ensure};
+use super::cluster::Cluster;
 use super::handlers::{Answerer, Ask, OTHER, PROTOCOL, Recorder, number, pattern, register};
 use super::steps::{answer, answered, arrive, begin, call, collect, pair, poll_once, reach, rest};
-use super::{Case, Cluster, During, Verdict, cases, ensure};
 use crate::transport::BODY_MAX_LEAST;
 use crate::{Body, CallError, Lane, Message, SendError, Transport};
 
@@ -201,10 +202,10 @@ async fn a_body_of_the_limit_is_carried(cluster: &mut dyn Cluster) -> Verdict {
 }
 
 /// A body over the limit, and the limit.
-fn oversized(one: &dyn Transport) -> Result<(Body, usize), super::Stop> {
+fn oversized(one: &dyn Transport) -> Result<(Body, usize), Stop> {
     let max = one.body_max();
     if max >= OVERSIZED_MAX {
-        return Err(super::Stop::NotApplicable(format!(
+        return Err(Stop::NotApplicable(format!(
             "body_max of {max} bytes is too high to test an oversized request"
         )));
     }
@@ -212,7 +213,7 @@ fn oversized(one: &dyn Transport) -> Result<(Body, usize), super::Stop> {
 }
 
 /// The breach of a transport that has carried a body over its limit.
-fn oversized_accepted(what: &str, one: &dyn Transport) -> super::Stop {
+fn oversized_accepted(what: &str, one: &dyn Transport) -> Stop {
     let max = one.body_max();
     let mut breach = format!("{what} over the limit of {max} bytes was accepted");
     if max == BODY_MAX_LEAST && one.wrapped().is_none() {
@@ -284,7 +285,7 @@ async fn an_oversized_answer_harms_only_its_call(cluster: &mut dyn Cluster) -> V
     let (body, max) = oversized(&*one)?;
     // The length travels as the number of the request, which has 24 bits.
     if max + 1 >= 1 << 24 {
-        return Err(super::Stop::NotApplicable(format!(
+        return Err(Stop::NotApplicable(format!(
             "body_max of {max} bytes is too high to test an oversized response"
         )));
     }

@@ -5,9 +5,10 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::case::{Case, During, Verdict, cases, ensure};
+use super::cluster::{Cluster, HANG};
 use super::handlers::{Answerer, Ask, PROTOCOL, Recorder, number, register};
-use super::steps::{HANG, answered, arrive, begin, call, load, pair, reach, rest};
-use super::{Case, Cluster, During, Verdict, cases, ensure};
+use super::steps::{answered, arrive, begin, call, load, pair, reach, rest};
 use crate::{CallError, Lane, Message};
 
 pub(super) fn cases() -> Vec<Case> {

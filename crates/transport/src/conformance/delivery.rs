@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::task::JoinSet;
 
+use super::case::{Case, During, Verdict, cases, ensure};
+use super::cluster::{Cluster, HANG};
 use super::handlers::{
     Answerer, Ask, PROTOCOL, Recorder, Recording, number, numbered, numbered_parts, register,
 };
-use super::steps::{HANG, PAUSE, call_once, collect, load, pair, poll_once, push, reach, rest};
-use super::{Case, Cluster, During, Verdict, cases, ensure};
+use super::steps::{PAUSE, call_once, collect, load, pair, poll_once, push, reach, rest};
 use crate::{Incoming, Lane, Message, NodeIdentity};
 
 pub(super) fn cases() -> Vec<Case> {

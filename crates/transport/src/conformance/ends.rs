@@ -7,9 +7,10 @@ use quorate_core::Outcome;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::case::{Case, During, Verdict, cases, ensure};
+use super::cluster::{Cluster, HANG};
 use super::handlers::{Answerer, Answering, Ask, number, register};
-use super::steps::{Calling, HANG, PATIENCE, after_loss, begin, collect, pair, poll_once, reach, rest};
-use super::{Case, Cluster, During, Verdict, cases, ensure};
+use super::steps::{Calling, PATIENCE, after_loss, begin, collect, pair, poll_once, reach, rest};
 use crate::{CallError, StatusCode};
 
 pub(super) fn cases() -> Vec<Case> {

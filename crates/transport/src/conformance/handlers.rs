@@ -9,7 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::sync::{Semaphore, mpsc};
 
-use super::During;
+use super::case::During;
 use crate::{
     Body, Handler, Incoming, Lane, Message, NodeIdentity, ProtocolId, Registration, Status, StatusCode,
     Transport,

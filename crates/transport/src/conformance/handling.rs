@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
+use super::case::{Case, During, Stop, Verdict, cases, ensure};
+use super::cluster::Cluster;
 use super::handlers::{
     Answerer, Ask, OTHER, PROTOCOL, REASON, Recorder, UNREGISTERED, long_text, number, register,
 };
 use super::steps::{answer, answered, arrive, begin, call, collect, pair, poll_once, push, reach, rest};
-use super::{Case, Cluster, During, Stop, Verdict, cases, ensure};
 use crate::error::RegisterError;
 use crate::{CallError, Incoming, Message, StatusCode};
 

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use quorate_core::NodeId;
 
+use super::case::{Case, Verdict, cases, ensure};
+use super::cluster::{Cluster, NODES};
 use super::handlers::{Answerer, Ask, Recorder, number, register};
 use super::steps::{answered, arrive, call, pair, reach};
-use super::{Case, Cluster, Verdict, cases, ensure};
 use crate::error::Reason;
 use crate::{CallError, SendError};
 
@@ -71,7 +72,7 @@ async fn the_identity_of_a_node_never_changes(cluster: &mut dyn Cluster) -> Verd
 }
 
 async fn nodes_are_of_one_cluster_and_told_apart(cluster: &mut dyn Cluster) -> Verdict {
-    let all: Vec<_> = (0..super::NODES).map(|index| *cluster.node(index).local()).collect();
+    let all: Vec<_> = (0..NODES).map(|index| *cluster.node(index).local()).collect();
     ensure(all.iter().all(|node| node.cluster == all[0].cluster), || format!("several clusters: {all:?}"))?;
     let ids: BTreeSet<NodeId> = all.iter().map(|node| node.node).collect();
     ensure(ids.len() == all.len(), || format!("two nodes have the same ID: {all:?}"))

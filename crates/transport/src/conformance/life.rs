@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::case::{Case, Stop, Verdict, cases, ensure};
+use super::cluster::Cluster;
 use super::handlers::{Answerer, Ask, Recorder, number, register};
 use super::steps::{PAUSE, after_loss, pair, reach, reach_again};
-use super::{Case, Cluster, Stop, Verdict, cases, ensure};
 use crate::{NodeIdentity, PeerEvent, PeerEvents};
 
 pub(super) fn cases() -> Vec<Case> {

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::Cluster;
-use super::steps::HANG;
+use super::cluster::{Cluster, HANG};
 use crate::Transport;
 
 /// A [`Cluster`] whose nodes are started by a closure and crashed by dropping them.

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use tokio::time::sleep;
 
+use super::case::{Case, Stop, Verdict, cases, ensure};
+use super::cluster::Cluster;
 use super::ends::{dropped, ends_unknown};
 use super::handlers::{Answerer, Ask, Recorder, number, register};
 use super::life::Watch;
 use super::steps::{PAUSE, after_loss, begin, pair, reach, reach_again, rest};
-use super::{Case, Cluster, Stop, Verdict, cases, ensure};
 use crate::PeerEvent;
 
 pub(super) fn cases() -> Vec<Case> {

@@ -8,9 +8,10 @@ use quorate_core::NodeId;
 use tokio::time::Instant;
 
 use super::bandwidth::allowance;
+use super::case::{Case, Stop, Verdict, cases, ensure};
+use super::cluster::{Cluster, HANG};
 use super::handlers::{Ask, Holder, Recorder, numbered, numbered_parts, register};
-use super::steps::{HANG, Refused, collect, fill, pair, poll_once, reach, rest};
-use super::{Case, Cluster, Stop, Verdict, cases, ensure};
+use super::steps::{Refused, collect, fill, pair, poll_once, reach, rest};
 use crate::error::Reason;
 use crate::{CallError, Lane, Message, SendError, Transport};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::Revision;
 use super::bandwidth::Bandwidth;
+use super::revision::Revision;
 use super::workload::{CannotCarry, Workload};
 
 /// The results of a conformance run.

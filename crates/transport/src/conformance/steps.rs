@@ -16,8 +16,9 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, timeout};
 
 use super::bandwidth::allowance;
+use super::case::Stop;
+use super::cluster::{Cluster, HANG};
 use super::handlers::{Ask, Recording};
-use super::{Cluster, Stop};
 use crate::{CallError, Incoming, Message, NodeIdentity, SendError, Transport};
 
 /// Two nodes of a cluster and the second one's name.
@@ -287,8 +288,6 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 const SILENCE: Duration = Duration::from_secs(4);
 /// The longest message that a case collects.
 const COLLECTED_BYTES_MAX: usize = 512 << 10;
-/// A call that takes this long counts as hung.
-pub(super) const HANG: Duration = Duration::from_secs(5);
 const HANG_TRIES: usize = 3;
 /// The pause between attempts to reach a restarted peer.
 pub(super) const PAUSE: Duration = Duration::from_millis(5);

@@ -6,9 +6,10 @@ use quorate_core::NodeId;
 use tokio::time::{Instant, timeout};
 
 use super::bandwidth::Bandwidth;
+use super::case::{Case, Verdict, cases};
+use super::cluster::Cluster;
 use super::handlers::{Recorder, Recording, numbered, numbered_parts, register};
 use super::steps::{PATIENCE, pair, push, reach};
-use super::{Case, Cluster, Verdict, cases};
 use crate::{Lane, Transport};
 
 pub(super) fn cases() -> Vec<Case> {

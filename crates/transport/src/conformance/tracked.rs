@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::{Cluster, NODES};
+use super::cluster::{Cluster, NODES};
 use crate::Transport;
 
 pub(super) struct Tracked {

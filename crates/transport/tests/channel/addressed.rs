@@ -85,10 +85,10 @@ async fn settings_that_do_not_suit_addresses_are_refused() {
             .to_string()
     };
     let mut config = Config::new(ClusterId::new(1), ONE);
-    assert!(refusal("", config.clone()).contains(r#"address is "", but must be 1 to 255 bytes"#));
+    assert!(refusal("", config.clone()).contains(r#"`address` is ""; allowed: 1 to 255 bytes"#));
     assert!(refusal("a", config.clone().peers([2])).contains("call `set_peer_address` or `dial`"));
     config.frame_bytes_max = 1023;
-    assert!(refusal("a", config).contains("frame_bytes_max is 1023, but must be at least 1024"));
+    assert!(refusal("a", config).contains("`frame_bytes_max` is 1023; allowed: at least 1024"));
 }
 
 /// What happens to one frame.

@@ -6,7 +6,9 @@ use serde::de::{
     VariantAccess, Visitor,
 };
 
-use super::{Decoder, Error, NEWTYPE, NOT_A_VARIANT, Result, token};
+use super::{Decoder, NOT_A_VARIANT};
+use crate::self_describing::error::{Error, Result};
+use crate::self_describing::token::{self, NEWTYPE};
 
 /// An open sequence or map.
 pub(super) struct Items<'a, 'de> {
