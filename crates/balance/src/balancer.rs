@@ -156,7 +156,7 @@ impl<T: Send + Sync + 'static> Balancer<T> {
     fn start(config: Config, check: Option<Check<T>>) -> Result<Self, Error> {
         config.check()?;
         let health = HealthConfig { checks: check.as_ref().map(|_| config.checks), ..config.health() };
-        let health = Health::new(health).map_err(Error::from_health)?.keeping_last_endpoint();
+        let health = Health::new(health)?.keeping_last_endpoint();
         #[expect(clippy::disallowed_types, reason = "it is only a source of a random seed")]
         let seed = config.seed.unwrap_or_else(|| std::hash::RandomState::new().hash_one(0));
         let publisher = Publisher::new(BalancerStatus::default());

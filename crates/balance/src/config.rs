@@ -4,8 +4,6 @@ use quorate_driver::InvalidConfig;
 use quorate_resilience::Rate;
 use quorate_resilience::health::{CheckConfig, HealthConfig, OutlierConfig};
 
-use crate::Error;
-
 /// The load-balancing algorithm. With serde, names are in snake case, such as `"least_requests"`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(rename_all = "snake_case"))]
@@ -101,16 +99,14 @@ impl Config {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Config`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), Error> {
-        if !(Duration::from_millis(1)..=Duration::from_secs(3600)).contains(&self.ewma_decay) {
-            let value = format!("{:?}", self.ewma_decay);
-            return Err(Error::Config { field: "ewma_decay", range: "1 ms to an hour", value });
-        }
+    /// The first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
+        let is_allowed = (Duration::from_millis(1)..=Duration::from_secs(3600)).contains(&self.ewma_decay);
+        InvalidConfig::require(is_allowed, "ewma_decay", self.ewma_decay, "1 ms to an hour")?;
         if self.zone.as_deref() == Some("") {
-            return Err(Error::Config { field: "zone", range: "a name or absent", value: "empty".into() });
+            return Err(InvalidConfig::new("zone", "", "a name or absent"));
         }
-        self.health().check().map_err(Error::from_health)
+        self.health().check()
     }
 
     pub(crate) fn health(&self) -> HealthConfig {
@@ -127,7 +123,7 @@ impl Config {
 
 impl quorate_driver::Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
-        Self::check(self).map_err(Error::into_invalid_config)
+        Self::check(self)
     }
 }
 

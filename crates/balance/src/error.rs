@@ -2,23 +2,15 @@ use std::fmt;
 
 use quorate_driver::{HasOutcome, InvalidConfig};
 use quorate_resilience::Outcome;
-use quorate_resilience::error::{ConfigError, NotSent};
+use quorate_resilience::error::NotSent;
 
 /// A balancer could not be created or changed. Nothing took effect.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A field of [`Config`](crate::Config) is out of range.
-    #[error("invalid balancer configuration: `{field}` must be {range}, but is {value}")]
-    #[non_exhaustive]
-    Config {
-        /// The field's path, such as `checks.every`.
-        field: &'static str,
-        /// The allowed values.
-        range: &'static str,
-        /// The rejected value.
-        value: String,
-    },
+    #[error(transparent)]
+    Config(#[from] InvalidConfig),
     /// A backend list is too long. The previous list stays in use.
     #[error("backend list not applied: it has more than {max} backends")]
     #[non_exhaustive]
@@ -37,17 +29,6 @@ pub enum Error {
 impl HasOutcome for Error {
     fn outcome(&self) -> Outcome {
         Outcome::NotDone
-    }
-}
-
-impl Error {
-    pub(crate) fn into_invalid_config(self) -> InvalidConfig {
-        let Self::Config { field, range, value } = self else { unreachable!("not a config error: {self}") };
-        InvalidConfig::new(field, format_args!("{value}"), range)
-    }
-
-    pub(crate) fn from_health(error: ConfigError) -> Self {
-        Self::Config { field: error.field, range: error.range, value: error.value().to_string() }
     }
 }
 

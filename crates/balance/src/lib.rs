@@ -1,10 +1,3 @@
-//! [client]: manual::client
-//! [approximations]: manual::design#approximations
-//! [monitoring]: manual::configuration#monitoring
-//! [configuration]: manual::configuration
-//! [tower]: manual::tower
-//! [design]: manual::design
-//!
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -101,10 +101,10 @@ impl<T> Retrier<T> {
     /// [`Error::Config`] if `attempts` is zero or the budget is invalid.
     pub fn new(balancer: Balancer<T>, attempts: u32, budget: BudgetConfig) -> Result<Self, Error> {
         let retry = RetryConfig { attempts, total: Some(Duration::MAX), ..RetryConfig::default() };
-        let policy = RetryPolicy::new(retry).map_err(Error::from_health)?.idempotent();
+        let policy = RetryPolicy::new(retry)?.idempotent();
         Ok(Self {
             balancer,
-            policy: policy.with_budget(Arc::new(RetryBudget::new(budget).map_err(Error::from_health)?)),
+            policy: policy.with_budget(Arc::new(RetryBudget::new(budget)?)),
             #[cfg(feature = "client")]
             tokens: Arc::default(),
             classify: ByStatus::classify,

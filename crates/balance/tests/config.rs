@@ -34,7 +34,7 @@ fn a_bad_value_is_reported_with_its_field() {
         ("slow_start = '2h'", "`slow_start`", "7200s"),
         ("slow_start = '18446744073709551615s 1000ms'", "`slow_start`", "1000ms"),
         ("ewma_decay = '0s'", "`ewma_decay`", "0ns"),
-        ("zone = ''", "`zone`", "empty"),
+        ("zone = ''", "`zone`", "is \"\""),
         ("panic_below = '120%'", "`panic_below`", "120%"),
         ("checks.rise = 0", "`checks.rise`", "is 0"),
     ] {

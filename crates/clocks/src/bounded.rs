@@ -114,6 +114,13 @@ impl BoundedConfig {
     }
 }
 
+#[cfg(feature = "std")]
+impl quorate_core::Checkable for BoundedConfig {
+    fn check(&self) -> Result<(), quorate_core::InvalidConfig> {
+        self.validate().map_err(crate::config::shared)
+    }
+}
+
 /// A TrueTime-style clock that returns an uncertainty interval and supports commit wait.
 ///
 /// The interval contains the true time as long as the configured error and drift hold. It widens at the drift

@@ -26,17 +26,9 @@ pub(crate) fn rejected(invalid: Invalid<'_>) -> Error {
     Error::Config { field: invalid.field, reason: invalid.allowed }
 }
 
+/// Converts a broken rule to the error of `Checkable`.
 // `quorate-core/alloc` needs `Arc`, which some `no_std` targets lack.
-macro_rules! check_config {
-    ($($config:ty),+) => {$(
-        #[cfg(feature = "std")]
-        impl quorate_core::Checkable for $config {
-            fn check(&self) -> Result<(), quorate_core::InvalidConfig> {
-                self.validate()
-                    .map_err(|rule| quorate_core::InvalidConfig::new(rule.field, rule.value, rule.allowed))
-            }
-        }
-    )+};
+#[cfg(feature = "std")]
+pub(crate) fn shared(invalid: Invalid<'_>) -> quorate_core::InvalidConfig {
+    quorate_core::InvalidConfig::new(invalid.field, invalid.value, invalid.allowed)
 }
-
-check_config!(crate::bounded::BoundedConfig, crate::causal::CausalConfig);

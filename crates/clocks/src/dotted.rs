@@ -348,3 +348,23 @@ impl<T: fmt::Debug> fmt::Debug for DottedSet<T> {
         f.debug_struct("DottedSet").field("clock", &self.clock).field("values", &self.values).finish()
     }
 }
+
+impl Retired {
+    /// Like [`settle`](Self::settle), for all copies of a [`DottedSet`].
+    ///
+    /// An actor is skipped if any copy holds one of its values, which would look new to a pruned copy. Final
+    /// counts are not recorded: a set checks each value by its dot, so a lower count is harmless if the
+    /// retirement mark is present. The list cannot be merged with a list for vectors.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`merge`](Self::merge).
+    pub fn settle_sets<'a, T: 'a>(
+        &mut self,
+        copies: impl IntoIterator<Item = &'a DottedSet<T>>,
+    ) -> Result<usize, Error> {
+        let copies: Vec<_> = copies.into_iter().collect();
+        let holds = |actor| copies.iter().any(|copy| copy.holds(actor));
+        self.settle_contexts(copies.iter().map(|copy| copy.context()), holds)
+    }
+}

@@ -1,41 +1,9 @@
-// The first definition of a label wins, so an item whose feature is off links to the table of features.
-#![cfg_attr(not(feature = "std"), doc = "[`quorate_core::Checkable`]: #features")]
-#![cfg_attr(not(feature = "std"), doc = "[`HybridClock::open`]: #features")]
-//! [guide]: guide
-//! [design]: manual::design
-//! [`BoundedClock`]: BoundedClock
-//! [`CausalBuffer`]: CausalBuffer
-//! [`CausalBuffer::delivered`]: CausalBuffer::delivered
-//! [`docs/space-time.svg`]: guide
-//! [`DottedSet`]: DottedSet
-//! [`DottedSet::put`]: DottedSet::put
-//! [`HybridClock`]: HybridClock
-//! [`HybridClock::bound`]: HybridClock::bound
-//! [`HybridClock::now`]: HybridClock::now
-//! [`HybridClock::open`]: HybridClock::open
-//! [`HybridClock::receive`]: HybridClock::receive
-//! [`HybridConfig::drift_max`]: HybridConfig::drift_max
-//! [`HybridStamp`]: hybrid::HybridStamp
-//! [`HybridStamp::parse_rfc3339`]: hybrid::HybridStamp::parse_rfc3339
-//! [`HybridStamp::to_rfc3339`]: hybrid::HybridStamp::to_rfc3339
-//! [`IntervalTreeClock`]: IntervalTreeClock
-//! [`lamport::SharedLamportClock`]: lamport::SharedLamportClock
-//! [`LamportClock`]: LamportClock
-//! [`NodeId`]: NodeId
-//! [`quorate_core::Checkable`]: quorate_core::Checkable
-//! [`Retired`]: vector::Retired
-//! [`source::ManualSource`]: source::ManualSource
-//! [`UniqueStamp`]: hybrid::UniqueStamp
-//! [`UniqueStamp::new`]: hybrid::UniqueStamp::new
-//! [`VectorClock`]: VectorClock
-//! [`VersionVector`]: VersionVector
-//! [`docs/benchmarks.md`]: #repository
-//!
 #![doc = include_str!("../README.md")]
 #![no_std]
-#![doc = "\n<style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>"]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
+// The README links to items of these features.
+#![cfg_attr(not(feature = "std"), allow(rustdoc::broken_intra_doc_links))]
 
 extern crate alloc;
 #[cfg(feature = "std")]

@@ -1,9 +1,3 @@
-//! [when a dead instance leaves]: manual::providers#when-a-dead-instance-leaves
-//! [monitor]: manual::operations#monitor
-//! [providers]: manual::providers
-//! [operations]: manual::operations
-//! [design]: manual::design
-//!
 #![cfg_attr(feature = "registry", doc = include_str!("../README.md"))]
 #![cfg_attr(
     not(feature = "registry"),

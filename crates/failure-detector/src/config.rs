@@ -1,6 +1,5 @@
 //! The detector's settings and their validation, and the choice of an algorithm and a threshold from them.
 
-use std::fmt::Debug;
 use std::time::Duration;
 
 use quorate_core::{Checkable, InvalidConfig, Time};
@@ -204,51 +203,7 @@ impl Config {
     ///
     /// [`Error::Config`] for the first field that cannot work.
     pub fn validate(&self) -> Result<(), Error> {
-        self.check_rules(|field, _, reason| Error::Config { field, reason })
-    }
-
-    /// Applies the rules in order. `reject` gets the field, value and requirement of the first that is
-    /// broken.
-    fn check_rules<E>(&self, reject: fn(&'static str, &dyn Debug, &'static str) -> E) -> Result<(), E> {
-        let check = |holds: bool, field, value: &dyn Debug, reason| match holds {
-            true => Ok(()),
-            false => Err(reject(field, value, reason)),
-        };
-        let &Self { interval, aim, first_wait, detection_max, local_pause, peers_max, .. } = self;
-        let is_in_range = (INTERVAL_MIN..=INTERVAL_MAX).contains(&interval);
-        check(is_in_range, "interval", &interval, "must be from 1 ms to 1 hour")?;
-        let (holds, reason) = match aim {
-            Aim::MistakesPerHour(rate) => (
-                rate > 0.0 && rate <= self.beats_per_hour(),
-                "must be above zero false positives per hour, and at most one per heartbeat",
-            ),
-            Aim::DetectWithin(time) => {
-                (time > interval, "must be a detection time above the heartbeat interval")
-            }
-            Aim::Level(_, level) | Aim::Phi(_, level) | Aim::Custom(_, level) => {
-                (level > 0.0 && level.is_finite(), "must be a finite suspicion threshold above zero")
-            }
-        };
-        check(holds, "aim", &aim, reason)?;
-        if let Aim::Phi(phi, _) = aim {
-            let PhiConfig { window, first_interval, interval_max, phi_max, .. } =
-                phi.following(interval, self.pause);
-            check(window > 0, "window", &window, "must be above zero")?;
-            check(!first_interval.is_zero(), "first_interval", &first_interval, "must be above zero")?;
-            let holds = interval_max.is_none_or(|max| max >= interval);
-            check(holds, "interval_max", &interval_max, "must be at least the interval")?;
-            check(phi_max.is_none_or(|max| max > 0.0), "phi_max", &phi_max, "must be above zero")?;
-        }
-        check(
-            self.trusts_punctual_peer(),
-            "aim",
-            &aim,
-            "suspects a punctual peer before each heartbeat; raise the threshold, or `first_interval` if it is set",
-        )?;
-        check(first_wait >= interval, "first_wait", &first_wait, "must be at least the interval")?;
-        check(detection_max > interval, "detection_max", &detection_max, "must be above the interval")?;
-        check(!local_pause.is_zero(), "local_pause", &local_pause, "must be above zero")?;
-        check((1..=1_000_000).contains(&peers_max), "peers_max", &peers_max, "must be from 1 to 1,000,000")
+        Ok(self.check()?)
     }
 
     /// A new detector for one peer, and its suspicion threshold.
@@ -336,13 +291,54 @@ impl Config {
 
 impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
-        self.check_rules(|field, value, reason| {
-            let allowed =
-                reason.strip_prefix("must be ").unwrap_or("a threshold that trusts a punctual peer");
-            let invalid = InvalidConfig::new(field, value, allowed);
-            let is_phi = matches!(field, "window" | "first_interval" | "interval_max" | "phi_max");
-            if is_phi { invalid.within("aim") } else { invalid }
-        })
+        let &Self { interval, aim, first_wait, detection_max, local_pause, peers_max, .. } = self;
+        let is_in_range = (INTERVAL_MIN..=INTERVAL_MAX).contains(&interval);
+        InvalidConfig::require(is_in_range, "interval", interval, "1 ms to 1 hour")?;
+        let (holds, allowed) = match aim {
+            Aim::MistakesPerHour(rate) => (
+                rate > 0.0 && rate <= self.beats_per_hour(),
+                "above zero false positives per hour, and at most one per heartbeat",
+            ),
+            Aim::DetectWithin(time) => (time > interval, "a detection time above the heartbeat interval"),
+            Aim::Level(_, level) | Aim::Phi(_, level) | Aim::Custom(_, level) => {
+                (level > 0.0 && level.is_finite(), "a finite suspicion threshold above zero")
+            }
+        };
+        InvalidConfig::require(holds, "aim", aim, allowed)?;
+        if let Aim::Phi(phi, _) = aim {
+            let PhiConfig { window, first_interval, interval_max, phi_max, .. } =
+                phi.following(interval, self.pause);
+            InvalidConfig::require(window > 0, "aim.window", window, "above zero")?;
+            InvalidConfig::require(
+                !first_interval.is_zero(),
+                "aim.first_interval",
+                first_interval,
+                "above zero",
+            )?;
+            let holds = interval_max.is_none_or(|max| max >= interval);
+            InvalidConfig::require(holds, "aim.interval_max", interval_max, "at least the interval")?;
+            InvalidConfig::require(
+                phi_max.is_none_or(|max| max > 0.0),
+                "aim.phi_max",
+                phi_max,
+                "above zero",
+            )?;
+        }
+        InvalidConfig::require(
+            self.trusts_punctual_peer(),
+            "aim",
+            aim,
+            "a threshold that trusts a punctual peer; raise it, or `first_interval` if it is set",
+        )?;
+        InvalidConfig::require(first_wait >= interval, "first_wait", first_wait, "at least the interval")?;
+        InvalidConfig::require(
+            detection_max > interval,
+            "detection_max",
+            detection_max,
+            "above the interval",
+        )?;
+        InvalidConfig::require(!local_pause.is_zero(), "local_pause", local_pause, "above zero")?;
+        InvalidConfig::require((1..=1_000_000).contains(&peers_max), "peers_max", peers_max, "1 to 1,000,000")
     }
 }
 

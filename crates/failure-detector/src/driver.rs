@@ -98,16 +98,14 @@ impl FailureDetector {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] for an invalid field, which also logs the values, or [`Error::Transport`] if the
-    /// heartbeat handler cannot be registered.
+    /// [`Error::Config`] for an invalid field, or [`Error::Transport`] if the heartbeat handler cannot be
+    /// registered.
     ///
     /// # Panics
     ///
     /// Panics outside a Tokio runtime. The runtime must have its timer enabled.
     pub fn start(transport: Arc<dyn Transport>, config: Config) -> Result<Self, Error> {
-        config
-            .validate()
-            .inspect_err(|error| tracing::error!("detector not started: {error} (got {config:?})"))?;
+        config.validate()?;
         let local = transport.local().node;
         let interval = config.interval;
         // The boot ID outlives the detector, so each detector needs its own range of sequence numbers.

@@ -1,19 +1,14 @@
 //! The crate's error type.
 
-use quorate_core::{NodeId, Outcome};
+use quorate_core::{InvalidConfig, NodeId, Outcome};
 
 /// A failure detector error. The failed call changed nothing.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A configuration field is out of range.
-    #[error("invalid failure detector config: {field} {reason}")]
-    Config {
-        /// The field's name.
-        field: &'static str,
-        /// The requirement that it violates.
-        reason: &'static str,
-    },
+    #[error(transparent)]
+    Config(#[from] InvalidConfig),
     /// [`Config::peers_max`](crate::Config::peers_max) is reached. Raise it, or forget unused peers.
     #[error(
         "cannot watch node {node}: the limit of {max} peers is reached; raise `peers_max` or forget a peer"

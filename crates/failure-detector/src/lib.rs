@@ -1,47 +1,8 @@
-// The first definition of a label wins, so an item whose feature is off links to the table of features.
-#![cfg_attr(not(feature = "tokio"), doc = "[`FailureDetector`]: #features")]
-#![cfg_attr(not(feature = "tokio"), doc = "[`FailureDetector::observe`]: #features")]
-#![cfg_attr(not(feature = "tokio"), doc = "[`FailureDetector::report_pause`]: #features")]
-#![cfg_attr(not(feature = "tokio"), doc = "[`Handle`]: #features")]
-#![cfg_attr(not(feature = "tokio"), doc = "[`Observed`]: #features")]
-#![cfg_attr(not(feature = "tokio"), doc = "[`Transport`]: #features")]
-//! [choosing]: manual::choosing
-//! [design]: manual::design
-//! [`Adaptive`]: algorithm::Adaptive
-//! [`Aim::Custom`]: Aim::Custom
-//! [`algorithm`]: algorithm
-//! [`algorithm::Detector`]: algorithm::Detector
-//! [`Config`]: Config
-//! [`Config::detection_max`]: Config::detection_max
-//! [`Config::first_wait`]: Config::first_wait
-//! [`FailureDetector`]: FailureDetector
-//! [`FailureDetector::observe`]: FailureDetector::observe
-//! [`FailureDetector::report_pause`]: FailureDetector::report_pause
-//! [`Fixed`]: algorithm::Fixed
-//! [`Handle`]: Handle
-//! [`Liveness`]: Liveness
-//! [`Monitor`]: Monitor
-//! [`Observed`]: Observed
-//! [`PhiAccrual`]: PhiAccrual
-//! [`PhiAccrual::with_config`]: PhiAccrual::with_config
-//! [`PhiConfig::akka`]: algorithm::PhiConfig::akka
-//! [`PhiConfig::deviation_min`]: algorithm::PhiConfig::deviation_min
-//! [`PhiConfig::first_interval`]: algorithm::PhiConfig::first_interval
-//! [`PhiConfig::pause`]: algorithm::PhiConfig::pause
-//! [`PhiConfig::window`]: algorithm::PhiConfig::window
-//! [`protocol`]: protocol
-//! [`Quality`]: Quality
-//! [`trace`]: trace
-//! [`Transport`]: quorate_transport::Transport
-//! [`Watcher`]: Watcher
-//! [`docs/benchmarks.md`]: #repository
-//! [`docs/metrics.md`]: #repository
-//! [`examples/hello_failure_detector.rs`]: #repository
-//!
 #![doc = include_str!("../README.md")]
-#![doc = "\n<style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>"]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
+// The README links to items of these features.
+#![cfg_attr(not(feature = "tokio"), allow(rustdoc::broken_intra_doc_links))]
 
 mod accrual;
 mod adaptive;

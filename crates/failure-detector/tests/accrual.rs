@@ -123,11 +123,11 @@ fn configs_that_cannot_work_are_refused() {
     let akka = PhiConfig::akka();
     let level = |method, level| Config { aim: Aim::Level(method, level), ..Config::default() };
     for (config, expected) in [
-        (phi(PhiConfig { window: 0, ..akka }, 8.0), "window"),
-        (phi(PhiConfig { first_interval: Duration::ZERO, ..akka }, 8.0), "first_interval"),
-        (phi(PhiConfig { interval_max: Some(SECOND / 2), ..akka }, 8.0), "interval_max"),
-        (phi(PhiConfig { phi_max: Some(0.0), ..akka }, 8.0), "phi_max"),
-        (phi(PhiConfig { phi_max: Some(f64::NAN), ..akka }, 8.0), "phi_max"),
+        (phi(PhiConfig { window: 0, ..akka }, 8.0), "aim.window"),
+        (phi(PhiConfig { first_interval: Duration::ZERO, ..akka }, 8.0), "aim.first_interval"),
+        (phi(PhiConfig { interval_max: Some(SECOND / 2), ..akka }, 8.0), "aim.interval_max"),
+        (phi(PhiConfig { phi_max: Some(0.0), ..akka }, 8.0), "aim.phi_max"),
+        (phi(PhiConfig { phi_max: Some(f64::NAN), ..akka }, 8.0), "aim.phi_max"),
         (phi(PhiConfig { first_interval: SECOND / 2, ..akka }, 8.0).every(SECOND * 10), "aim"),
         (phi(PhiConfig::cassandra(), 0.2), "aim"),
         (level(Method::Fixed, 0.5), "aim"),
@@ -137,7 +137,7 @@ fn configs_that_cannot_work_are_refused() {
     ] {
         let result = config.validate();
         assert!(
-            matches!(result, Err(Error::Config { field, .. }) if field == expected),
+            matches!(&result, Err(Error::Config(error)) if error.field() == expected),
             "{config:?}: {result:?}"
         );
     }

@@ -226,7 +226,7 @@ fn the_gap_of_suppressed_heartbeats_is_not_sampled() {
 #[test]
 fn a_configuration_beyond_its_range_names_the_field() {
     let named = |config: Config| match config.validate() {
-        Err(Error::Config { field, .. }) => field,
+        Err(Error::Config(error)) => error.field().to_owned(),
         other => panic!("{config:?} gave {other:?}"),
     };
     assert_eq!(named(Config { interval: Duration::ZERO, ..config() }), "interval");

@@ -1,4 +1,4 @@
-use std::fmt::Debug;
+use std::fmt::{Debug, Display};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -154,9 +154,7 @@ impl Config {
 impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         self.validate().map_err(|error| match error {
-            Error::Config { field, value, expected } => {
-                InvalidConfig::new(field, format_args!("{value}"), expected)
-            }
+            Error::Config(invalid) => invalid,
             _ => {
                 let len = self.metadata.len();
                 InvalidConfig::new(
@@ -211,8 +209,8 @@ pub(crate) fn is_address(address: &str) -> bool {
     (1..=255).contains(&address.len()) && !address.contains(char::is_control)
 }
 
-pub(crate) fn invalid(field: &'static str, value: impl Debug, expected: impl Into<String>) -> Error {
-    Error::Config { field, value: format!("{value:?}"), expected: expected.into() }
+pub(crate) fn invalid(field: &'static str, value: impl Debug, expected: impl Display) -> Error {
+    Error::Config(InvalidConfig::new(field, value, expected))
 }
 
 fn check_range<T: PartialOrd + Debug>(

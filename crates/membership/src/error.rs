@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_core::{HasOutcome, NodeId, Outcome};
+use quorate_core::{HasOutcome, InvalidConfig, NodeId, Outcome};
 use quorate_transport::CallError;
 use quorate_transport::error::{AddressError, RegisterError};
 
@@ -13,16 +13,8 @@ use crate::swim::DecodeError;
 #[non_exhaustive]
 pub enum Error {
     /// A setting is invalid.
-    #[error("invalid membership configuration: `{field}` is {value}, but must be {expected}")]
-    #[non_exhaustive]
-    Config {
-        /// The name of the setting.
-        field: &'static str,
-        /// Its value.
-        value: String,
-        /// What is allowed.
-        expected: String,
-    },
+    #[error(transparent)]
+    Config(#[from] InvalidConfig),
     /// The metadata exceeds [`METADATA_MAX`]. The previous metadata stays in use.
     #[error("metadata not set: {len} bytes exceed the limit of {METADATA_MAX}")]
     #[non_exhaustive]
@@ -78,7 +70,7 @@ impl Error {
     /// trying.
     pub const fn outcome(&self) -> Outcome {
         match self {
-            Self::Config { .. } | Self::MetadataTooLarge { .. } | Self::Register(_) => Outcome::NotDone,
+            Self::Config(_) | Self::MetadataTooLarge { .. } | Self::Register(_) => Outcome::NotDone,
             Self::UnknownNode(_) | Self::KeyTaken(_) => Outcome::NotDone,
             Self::Join { cause: SeedError::Dial(_), .. } => Outcome::NotDone,
             Self::NotJoined { .. } | Self::LeaveUnacknowledged => Outcome::Unknown,

@@ -1,7 +1,3 @@
-//! [routing]: manual::routing
-//! [operations]: manual::operations
-//! [design]: manual::design
-//!
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 

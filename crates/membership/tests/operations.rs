@@ -29,7 +29,7 @@ async fn a_join_merges_two_clusters_before_it_returns() {
     nodes.extend([4, 5].map(|id| start(&network, id, Config::default().with_seeds(["memory:4"]))));
     converge(&nodes[3..], 2 * SECOND).await;
     assert!(matches!(nodes[4].join("memory:9").await, Err(Error::Join { .. })));
-    assert!(matches!(nodes[4].join("").await, Err(Error::Config { .. })));
+    assert!(matches!(nodes[4].join("").await, Err(Error::Config(_))));
     assert_eq!(nodes[4].join("memory:2").await.unwrap().get(), 2);
     assert_eq!(nodes[4].members().len(), 5);
     assert!(nodes[1].members().member(5.into()).is_some());

@@ -85,7 +85,10 @@ async fn nodes_that_have_left_are_not_dialled() {
 async fn node_without_an_address_is_refused() {
     let client = Endpoint::builder(ClusterId::new(1), 1.into()).start_client(quorate_net::Tcp).unwrap();
     let error = Membership::start(Arc::new(client), Config::default()).unwrap_err();
-    assert!(matches!(error, Error::Config { field: "advertised_address", .. }), "{error}");
+    assert!(
+        matches!(error, Error::Config(ref invalid) if invalid.field() == "advertised_address"),
+        "{error}"
+    );
 }
 
 #[tokio::test]

@@ -13,8 +13,8 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 #[expect(missing_docs, reason = "the messages explain the fields")]
 pub enum Error {
     /// A setting or argument is out of range.
-    #[error("`{field}` is {value}, but {reason}")]
-    Config { field: &'static str, value: String, reason: &'static str },
+    #[error(transparent)]
+    Config(#[from] InvalidConfig),
     /// The map has no such partition.
     #[error("partition {0} is not in the map")]
     UnknownPartition(PartitionId),
@@ -78,29 +78,29 @@ impl HasOutcome for Error {
 
 impl Error {
     pub(crate) fn into_invalid_config(self) -> InvalidConfig {
-        let Self::Config { field, value, reason } = self else { unreachable!("not a config error: {self}") };
-        InvalidConfig::new(field, format_args!("{value}"), reason.trim_start_matches("must be "))
+        let Self::Config(invalid) = self else { unreachable!("not a config error: {self}") };
+        invalid
     }
 
     pub(crate) fn require(
         holds: bool,
         field: &'static str,
         value: impl Debug,
-        reason: &'static str,
+        allowed: &'static str,
     ) -> Result<(), Self> {
-        if holds { Ok(()) } else { Err(Self::Config { field, value: format!("{value:?}"), reason }) }
+        Ok(InvalidConfig::require(holds, field, value, allowed)?)
     }
 
     pub(crate) fn positive<T: Debug + Default + PartialEq>(
         field: &'static str,
         value: T,
     ) -> Result<(), Self> {
-        Self::require(value != T::default(), field, value, "must be above zero")
+        Self::require(value != T::default(), field, value, "above zero")
     }
 
     #[cfg(feature = "tokio")]
     pub(crate) fn backoff(min: std::time::Duration, max: std::time::Duration) -> Result<(), Self> {
         Self::positive("backoff_min", min)?;
-        Self::require(max >= min, "backoff_max", max, "must be at least `backoff_min`")
+        Self::require(max >= min, "backoff_max", max, "at least `backoff_min`")
     }
 }

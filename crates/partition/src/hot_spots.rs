@@ -80,15 +80,15 @@ impl Config {
             below_half(merge_bytes, split_bytes),
             "merge_bytes",
             merge_bytes,
-            "must be below half of `split_bytes`",
+            "below half of `split_bytes`",
         )?;
         Error::require(
             below_half(merge_load, split_load),
             "merge_load",
             merge_load,
-            "must be below half of `split_load`",
+            "below half of `split_load`",
         )?;
-        Error::require(samples >= 2, "samples", samples, "must be at least 2")?;
+        Error::require(samples >= 2, "samples", samples, "at least 2")?;
         Error::positive("window", window)
     }
 }

@@ -1,9 +1,4 @@
-//! [design]: manual::design
-//! [metrics]: #repository
-//!
 #![doc = include_str!("../README.md")]
-//!
-//! <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod catalog;

@@ -77,7 +77,7 @@ impl PartitionMap {
         partitions: impl IntoIterator<Item = (impl AsRef<[u8]>, R)>,
     ) -> Result<Self, Error> {
         let valid = matches!(scheme, Scheme::Range | Scheme::HashSlots(1..=Slots::COUNT_MAX));
-        Error::require(valid, "scheme", scheme, "must have 1 to 1,048,576 slots")?;
+        Error::require(valid, "scheme", scheme, "1 to 1,048,576 slots")?;
         let mut entries: Vec<Entry> = Vec::new();
         for ((start, replicas), id) in partitions.into_iter().zip(1..) {
             let given = start.as_ref();
@@ -89,8 +89,8 @@ impl PartitionMap {
                     scheme.is_boundary(given) && previous.start() < given
                 }
             };
-            let reason = "starts must be positions that ascend from the empty key or slot 0";
-            Error::require(valid, "start", format_args!("\"{}\"", given.escape_ascii()), reason)?;
+            let allowed = "positions that ascend from the empty key or slot 0";
+            Error::require(valid, "start", format_args!("\"{}\"", given.escape_ascii()), allowed)?;
             let id = PartitionId::new(id);
             let replicas = replica_set(replicas)?;
             entries.push(Entry {

@@ -330,7 +330,7 @@ pub(crate) fn replica_set(
     let nodes: Arc<[NodeId]> = nodes.into_iter().map(Into::into).collect();
     let valid = (1..=REPLICAS_MAX).contains(&nodes.len())
         && (1..nodes.len()).all(|index| !nodes[..index].contains(&nodes[index]));
-    Error::require(valid, "replicas", &nodes, "must list 1 to 64 distinct nodes").map(|()| nodes)
+    Error::require(valid, "replicas", &nodes, "1 to 64 distinct nodes").map(|()| nodes)
 }
 
 fn slot(position: &[u8]) -> Option<u32> {

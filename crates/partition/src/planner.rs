@@ -228,8 +228,8 @@ impl Planner {
     ///
     /// A [`PlanError`] for an invalid setting or list of nodes.
     pub fn propose(&self, map: &PartitionMap) -> Result<Proposal, PlanError> {
-        Error::require((1..=16).contains(&self.replicas), "replicas", self.replicas, "must be 1 to 16")?;
-        Error::require((0.0..=1.0).contains(&self.tolerance), "tolerance", self.tolerance, "must be 0 to 1")?;
+        Error::require((1..=16).contains(&self.replicas), "replicas", self.replicas, "1 to 16")?;
+        Error::require((0.0..=1.0).contains(&self.tolerance), "tolerance", self.tolerance, "0 to 1")?;
         Error::positive("replicas_per_domain_max", self.per_domain_max.unwrap_or(1))?;
         self.pinned.iter().try_for_each(|id| map.require(*id).map(drop))?;
         let mut layout = Layout::new(self, map)?;

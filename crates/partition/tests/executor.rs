@@ -253,7 +253,7 @@ fn invalid_config_names_its_field() {
     let mut config = Config::default();
     config.bytes_per_second = Some(0);
     let error = Executor::new(Memory::new(&map_on([[1]]), 0), config).unwrap_err();
-    assert_eq!(error.to_string(), "`bytes_per_second` is 0, but must be above zero");
+    assert_eq!(error.to_string(), "invalid config: `bytes_per_second` is 0; allowed: above zero");
 }
 
 async fn until_idle(executor: &RunningExecutor<Memory>) {

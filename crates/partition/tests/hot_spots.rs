@@ -142,10 +142,14 @@ fn hash_partition_splits_at_a_slot_unless_it_has_only_one() {
 fn thresholds_that_would_oscillate_are_refused() {
     let mut config = Config::default();
     config.merge_load = config.split_load / 2;
-    assert!(matches!(Detector::new(config), Err(Error::Config { field: "merge_load", .. })));
+    assert!(
+        matches!(Detector::new(config), Err(Error::Config(ref invalid)) if invalid.field() == "merge_load")
+    );
     let mut config = Config::default();
     config.merge_bytes = u64::MAX;
-    assert!(matches!(Detector::new(config), Err(Error::Config { field: "merge_bytes", .. })));
+    assert!(
+        matches!(Detector::new(config), Err(Error::Config(ref invalid)) if invalid.field() == "merge_bytes")
+    );
 }
 
 /// Follows the advice for three minutes at 3,000 requests a second, and returns it.

@@ -98,7 +98,7 @@ fn hash_partition_splits_only_at_inner_slots() {
 #[test]
 fn invalid_maps_are_refused() {
     let field = |result| match result {
-        Err(Error::Config { field, .. }) => field,
+        Err(Error::Config(error)) => error.field().to_owned(),
         other => panic!("{other:?}"),
     };
     let ranges = |starts: &[&str]| PartitionMap::new(Scheme::Range, starts.iter().map(|start| (start, [1])));

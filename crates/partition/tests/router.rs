@@ -206,7 +206,7 @@ fn invalid_config_names_its_field() {
     let (mut config, (_, authority)) = (Config::default(), router(&map_on([[1]]), 0));
     config.backoff_max = Duration::ZERO;
     let error = Router::new(map_on([[1]]), Source(authority), config).unwrap_err();
-    assert!(matches!(error, Error::Config { field: "backoff_max", .. }));
+    assert!(matches!(error, Error::Config(ref invalid) if invalid.field() == "backoff_max"));
 }
 
 /// Five nodes, of which node 0 is dead.

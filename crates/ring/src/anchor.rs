@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_core::NodeId;
+use quorate_core::{InvalidConfig, NodeId};
 
 use crate::encoding::{Kind, Reader, Writer};
 use crate::hash::{KeyHash, PlacementId, below};
@@ -86,7 +86,7 @@ impl Anchor {
     /// down.
     fn blank(capacity: u32, nodes: usize) -> Result<Self, Error> {
         if !(1..=CAPACITY_MAX).contains(&capacity) {
-            return Err(Error::Config { field: "capacity", reason: "must be 1 to 2^24" });
+            return Err(InvalidConfig::new("capacity", capacity, "1 to 2^24").into());
         }
         if nodes > capacity as usize {
             return Err(Error::TooManyNodes { nodes, max: capacity as usize });

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_core::NodeId;
+use quorate_core::{InvalidConfig, NodeId};
 
 use crate::hash::{KeyHash, below, mix};
 use crate::sync::{AtomicU64, Ordering, fence};
@@ -130,7 +130,7 @@ impl Bounded {
     /// [`Error::Config`] if `slack_permille` is outside 1 to 100,000.
     pub fn new(ring: Ring, slack_permille: u32) -> Result<Self, Error> {
         if !(1..=SLACK_MAX).contains(&slack_permille) {
-            return Err(Error::Config { field: "slack_permille", reason: "must be 1 to 100,000" });
+            return Err(InvalidConfig::new("slack_permille", slack_permille, "1 to 100,000").into());
         }
         let blank = Self {
             ring: ring.clone(),

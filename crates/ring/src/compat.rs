@@ -31,7 +31,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-use quorate_core::NodeId;
+use quorate_core::{InvalidConfig, NodeId};
 
 use crate::Error;
 
@@ -101,10 +101,7 @@ fn servers(servers: impl IntoIterator<Item = Server>) -> Result<Vec<Server>, Err
         return Err(Error::DuplicateNode(pair[0]));
     }
     if servers.iter().any(|server| server.weight == 0) {
-        return Err(Error::Config {
-            field: "weight",
-            reason: "must be above 0, as in the original implementation",
-        });
+        return Err(InvalidConfig::new("weight", 0, "above 0, as in the original implementation").into());
     }
     Ok(servers)
 }

@@ -1,6 +1,6 @@
 //! The crate's error type.
 
-use quorate_core::{NodeId, Outcome};
+use quorate_core::{InvalidConfig, NodeId, Outcome};
 use thiserror::Error;
 
 /// An error from building, updating, querying or decoding a placement. The failed call changed nothing.
@@ -40,13 +40,8 @@ pub enum Error {
         max: u64,
     },
     /// A setting or argument is invalid.
-    #[error("invalid placement argument: `{field}` {reason}")]
-    Config {
-        /// The name of the field or argument.
-        field: &'static str,
-        /// The requirement that it violates.
-        reason: &'static str,
-    },
+    #[error(transparent)]
+    Config(#[from] InvalidConfig),
     /// The bytes are corrupt, encode another type, or use an unknown format version.
     #[error("cannot read the encoding at byte {offset}: {reason}; check its source, type and release")]
     Encoding {

@@ -3,7 +3,7 @@
 use core::fmt;
 use core::str::FromStr;
 
-use quorate_core::NodeId;
+use quorate_core::{InvalidConfig, NodeId};
 // The function that the specification of `PlacementId` calls `mix`.
 pub(crate) use quorate_core::internal::splitmix as mix;
 use xxhash_rust::xxh3::xxh3_64;
@@ -133,7 +133,7 @@ impl FromStr for PlacementId {
 
     fn from_str(name: &str) -> Result<Self, Error> {
         if name != Self::V1.name() {
-            return Err(Error::Config { field: "placement", reason: "must be `quorate-ring/xxh3-64/1`" });
+            return Err(InvalidConfig::new("placement", name, "`quorate-ring/xxh3-64/1`").into());
         }
         Ok(Self::V1)
     }

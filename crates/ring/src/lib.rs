@@ -1,39 +1,8 @@
-// The first definition of a label wins, so an item whose feature is off links to the table of features.
-#![cfg_attr(not(feature = "compat"), doc = "[`compat`]: #features")]
-//! [design]: manual::design
-//! [`Anchor`]: Anchor
-//! [`Bounded`]: Bounded
-//! [`compat`]: compat
-//! [`Error`]: Error
-//! [`HashRing`]: HashRing
-//! [`HashRing::add`]: HashRing::add
-//! [`HashRing::add_weighted`]: HashRing::add_weighted
-//! [`HashRing::new`]: HashRing::new
-//! [`HashRing::replicas`]: HashRing::replicas
-//! [`Jump`]: Jump
-//! [`Location`]: Location
-//! [`Maglev`]: Maglev
-//! [`movement::diff`]: movement::diff
-//! [`Node`]: Node
-//! [`Placement`]: Placement
-//! [`Rendezvous`]: Rendezvous
-//! [`Replicas`]: Replicas
-//! [`Replicas::owners_in`]: Replicas::owners_in
-//! [`Ring`]: Ring
-//! [`Ring::decode`]: Ring::decode
-//! [`Ring::encode`]: Ring::encode
-//! [`Ring::owners`]: Ring::owners
-//! [`RingConfig`]: RingConfig
-//! [`RingConfig::EVEN`]: RingConfig::EVEN
-//! [`Slots`]: Slots
-//! [`docs/benchmarks.md`]: #repository
-//! [`quorate-partition`]: #repository
-//! [`quorate-sharded`]: #repository
-//!
 #![doc = include_str!("../README.md")]
-#![doc = "\n<style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>"]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
+// The README links to items of these features.
+#![cfg_attr(not(feature = "compat"), allow(rustdoc::broken_intra_doc_links))]
 
 mod anchor;
 mod bounded;

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use quorate_core::NodeId;
+use quorate_core::{InvalidConfig, NodeId};
 
 use crate::encoding::{Kind, digest};
 use crate::hash::{KeyHash, PlacementId, below, mix, node_seed};
@@ -62,7 +62,7 @@ impl Maglev {
     /// errors of [`new`](Self::new).
     pub fn with_table<N: Into<Node>>(size: u32, nodes: impl IntoIterator<Item = N>) -> Result<Self, Error> {
         if !(3..=SIZE_MAX).contains(&size) || !is_prime(size) {
-            return Err(Error::Config { field: "size", reason: "must be a prime of 3 to 16,777,213" });
+            return Err(InvalidConfig::new("size", size, "a prime of 3 to 16,777,213").into());
         }
         let live: Vec<Node> = sorted(nodes)?.into_iter().filter(|node| node.weight > 0).collect();
         let max = usize::from(u16::MAX).min(size as usize);

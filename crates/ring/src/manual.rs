@@ -1,4 +1,7 @@
-//! The design of the placements.
+//! How to choose a placement, and the design of the placements.
+
+#[doc = include_str!("../docs/choosing.md")]
+pub mod choosing {}
 
 #[doc = include_str!("../docs/design.md")]
 ///

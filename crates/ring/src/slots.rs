@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_core::NodeId;
+use quorate_core::{InvalidConfig, NodeId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::hash::{KeyHash, below, mix};
@@ -116,10 +116,10 @@ impl Slots {
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, Error> {
         if !(1..=Self::COUNT_MAX).contains(&count) {
-            return Err(Error::Config { field: "count", reason: "must be 1 to 1,048,576 slots" });
+            return Err(InvalidConfig::new("count", count, "1 to 1,048,576 slots").into());
         }
         if !(1..=Self::COPIES_MAX).contains(&copies) {
-            return Err(Error::Config { field: "copies", reason: "must be 1 to 16" });
+            return Err(InvalidConfig::new("copies", copies, "1 to 16").into());
         }
         let blank = Self {
             nodes: Vec::new(),
@@ -369,7 +369,7 @@ impl Slots {
     fn hand_over(&mut self, step: &SlotMove) -> Result<(), Error> {
         let slot = step.slot as usize;
         if slot >= self.owners.len() {
-            return Err(Error::Config { field: "slot", reason: "must be below the table's slot count" });
+            return Err(InvalidConfig::new("slot", slot, "below the table's slot count").into());
         }
         if !self.holders(step.slot).eq(step.before.iter().copied()) {
             return Err(Error::SlotElsewhere { slot: step.slot, holders: self.holders(step.slot).collect() });
@@ -377,10 +377,12 @@ impl Slots {
         let is_duplicate = |at: usize| step.after[..at].contains(&step.after[at]);
         let live = self.nodes.iter().filter(|node| node.weight > 0).take(self.copies as usize);
         if step.after.len() != live.count() || (1..step.after.len()).any(is_duplicate) {
-            return Err(Error::Config {
-                field: "after",
-                reason: "must list one distinct node per copy, or all nodes with a positive weight if fewer",
-            });
+            return Err(InvalidConfig::new(
+                "after",
+                &step.after,
+                "one distinct node per copy, or all nodes with a positive weight if fewer",
+            )
+            .into());
         }
         let number = |id: &NodeId| match self.nodes.binary_search_by_key(id, |node| node.id) {
             Ok(at) if self.nodes[at].weight > 0 => Ok(at as u32),

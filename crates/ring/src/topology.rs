@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use quorate_core::NodeId;
+use quorate_core::{InvalidConfig, NodeId};
 
 use crate::Error;
 
@@ -156,7 +156,7 @@ impl Topology {
         let mut total = 0;
         for (at, (name, count)) in counts.iter().enumerate() {
             if counts[..at].iter().any(|(other, _)| other == name) {
-                return Err(Error::Config { field: "counts", reason: "names a zone twice" });
+                return Err(InvalidConfig::new("counts", name, "each zone once").into());
             }
             total += self.nodes_in(name).min(*count);
         }

@@ -329,7 +329,9 @@ fn redis_ranges_are_checked() {
     let cluster = RedisCluster::new([(node(1), 0..=8_191), (node(2), 8_192..=16_383)]).unwrap();
     assert_eq!(cluster.owner(b"foo"), Some(node(2)));
     assert_eq!(cluster.owners(b"foo", 5), [node(2), node(1)]);
-    assert!(matches!(RedisCluster::new([(node(1), 0..=16_384)]), Err(Error::Config { field: "ranges", .. })));
+    assert!(
+        matches!(RedisCluster::new([(node(1), 0..=16_384)]), Err(Error::Config(error)) if error.field() == "ranges")
+    );
     assert!(RedisCluster::new([(node(1), 0..=1), (node(2), 1..=2)]).is_err());
     assert_eq!(RedisCluster::new([]).unwrap().owner(b"foo"), None);
 }
@@ -411,7 +413,9 @@ fn empty_and_invalid_server_lists_are_handled() {
     assert_eq!(KetamaRing::libketama([]).unwrap().owner(b"key"), None);
     let twice = || [server(1, "a", 1, 1), server(1, "b", 1, 1)];
     assert_eq!(NginxRing::new(twice()).unwrap_err(), Error::DuplicateNode(NodeId::new(1)));
-    assert!(matches!(EnvoyMaglev::new([server(1, "a", 1, 0)]), Err(Error::Config { field: "weight", .. })));
+    assert!(
+        matches!(EnvoyMaglev::new([server(1, "a", 1, 0)]), Err(Error::Config(error)) if error.field() == "weight")
+    );
     assert!(matches!(NginxRing::new([server(1, "a", 1, u32::MAX)]), Err(Error::TooManyPoints { .. })));
     assert!(EnvoyMaglev::with_table(8, []).is_err());
     assert!(EnvoyRing::with_bounds(20, 10, []).is_err());

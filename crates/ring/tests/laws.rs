@@ -449,9 +449,9 @@ fn duplicates_and_excess_are_typed_errors() {
     assert_eq!(Anchor::new(8, [2u64, 1, 2]).unwrap_err(), twice);
     assert!(matches!(Ring::new([(1, u32::MAX)]), Err(Error::TooManyPoints { .. })));
     assert_eq!(Maglev::new(0..70_000).unwrap_err(), Error::TooManyNodes { nodes: 70_000, max: 65_535 });
-    assert!(matches!(Maglev::with_table(65_536, [1]), Err(Error::Config { field: "size", .. })));
+    assert!(matches!(Maglev::with_table(65_536, [1]), Err(Error::Config(error)) if error.field() == "size"));
     assert!(matches!(Anchor::new(2, 0..3u64), Err(Error::TooManyNodes { nodes: 3, max: 2 })));
-    assert!(matches!(Ring::with_config(small(0), [1]), Err(Error::Config { .. })));
+    assert!(matches!(Ring::with_config(small(0), [1]), Err(Error::Config(_))));
     let ring = Ring::new([1]).unwrap();
     assert_eq!(ring.without(NodeId::new(9)).unwrap_err(), Error::UnknownNode(NodeId::new(9)));
 }

@@ -6,10 +6,15 @@ use std::sync::Arc;
 use loom::sync::atomic::{AtomicBool, Ordering};
 use quorate_ring::{Bounded, NodeId, Ring};
 
+/// Rings are built outside the models, because that can overflow the small stack of loom's threads.
+fn two_nodes() -> Ring {
+    Ring::new([1, 2]).expect("two nodes")
+}
+
 fn explore(slack_permille: u32, holds: usize, release: bool) {
+    let ring = two_nodes();
     loom::model(move || {
-        let ring = Ring::new([1, 2]).expect("two nodes");
-        let bounded = Arc::new(Bounded::new(ring, slack_permille).expect("a slack in range"));
+        let bounded = Arc::new(Bounded::new(ring.clone(), slack_permille).expect("a slack in range"));
         let threads: Vec<_> = (0..2)
             .map(|_| {
                 let bounded = Arc::clone(&bounded);
@@ -52,9 +57,9 @@ fn released_requests_leave_no_load() {
 
 #[test]
 fn released_requests_free_capacity() {
-    loom::model(|| {
-        let bounded =
-            Arc::new(Bounded::new(Ring::new([1, 2]).expect("two nodes"), 1).expect("a slack in range"));
+    let ring = two_nodes();
+    loom::model(move || {
+        let bounded = Arc::new(Bounded::new(ring.clone(), 1).expect("a slack in range"));
         let other = Arc::clone(&bounded);
         let thread = loom::thread::spawn(move || drop(other.hold(b"hot").expect("two nodes")));
         let first = bounded.hold_owned(b"hot").expect("two nodes");
@@ -70,11 +75,12 @@ fn released_requests_free_capacity() {
 
 #[test]
 fn a_drained_node_gets_no_request_from_the_previous_ring() {
-    loom::model(|| {
-        let node = NodeId::new(2);
-        let ring = Ring::new([1, 2]).expect("two nodes");
-        let before = Bounded::new(ring, 1).expect("a slack in range");
-        let after = before.with_ring(before.ring().without(node).expect("a member"));
+    let node = NodeId::new(2);
+    let ring = two_nodes();
+    let smaller = ring.without(node).expect("a member");
+    loom::model(move || {
+        let before = Bounded::new(ring.clone(), 1).expect("a slack in range");
+        let after = before.with_ring(smaller.clone());
         let stopped = Arc::new(AtomicBool::new(false));
         let seen = Arc::clone(&stopped);
         let thread = loom::thread::spawn(move || {

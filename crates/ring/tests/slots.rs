@@ -261,14 +261,16 @@ fn plans_for_other_tables_are_refused() {
     assert_eq!(one.moved(step).unwrap_err(), Error::UnknownNode(NodeId::new(5)));
     assert!(one.moved(&SlotMove { slot: 8, ..step.clone() }).is_err());
     let nobody = SlotMove { after: Vec::new(), ..step.clone() };
-    assert!(matches!(one.begin(&plan).unwrap().moved(&nobody), Err(Error::Config { field: "after", .. })));
+    assert!(
+        matches!(one.begin(&plan).unwrap().moved(&nobody), Err(Error::Config(error)) if error.field() == "after")
+    );
     let copied = Slots::with_copies(8, 3, 1..=4).unwrap();
     let before = holders(&copied, 0);
     let fewer = SlotMove { slot: 0, after: before[..2].to_vec(), before };
-    assert!(matches!(copied.moved(&fewer), Err(Error::Config { field: "after", .. })));
+    assert!(matches!(copied.moved(&fewer), Err(Error::Config(error)) if error.field() == "after"));
     let twice = [1, 2].map(NodeId::new).to_vec();
-    assert!(matches!(one.moved(&SlotMove { after: twice, ..step.clone() }), Err(Error::Config { .. })));
-    assert!(matches!(Slots::with_copies(8, 17, [1]), Err(Error::Config { field: "copies", .. })));
+    assert!(matches!(one.moved(&SlotMove { after: twice, ..step.clone() }), Err(Error::Config(_))));
+    assert!(matches!(Slots::with_copies(8, 17, [1]), Err(Error::Config(error)) if error.field() == "copies"));
 }
 
 #[test]

@@ -238,7 +238,7 @@ async fn a_session_stays_on_its_backend() {
 #[tokio::test]
 async fn invalid_settings_name_their_field() {
     let field = |builder: quorate_balance::client::Builder, address| match builder.backends([address]) {
-        Err(Error::Config { field, .. }) => field,
+        Err(Error::Config(error)) => error.field().to_owned(),
         other => panic!("{other:?}"),
     };
     for address in ["a", "http://a:1", "user@a:1", ":1", "a:99999"] {

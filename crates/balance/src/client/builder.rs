@@ -11,6 +11,7 @@ use http::uri::{Authority, Scheme};
 use http::{Request, Response, Uri};
 use http_body::Body;
 use hyper_util::client::legacy::connect::Connection;
+use quorate_driver::InvalidConfig;
 use quorate_resilience::http_middleware::ByStatus;
 use quorate_ring::hashing::KeyHash;
 use tower_service::Service;
@@ -299,11 +300,7 @@ impl Builder {
             None => (scheme, None),
         };
         if kind == Kind::Plain && scheme == Scheme::HTTPS {
-            return Err(Error::Config {
-                field: "origin",
-                range: "http without `tls`",
-                value: "https".into(),
-            });
+            return Err(InvalidConfig::new("origin", "https", "http without `tls`").into());
         }
         let balancer = match health_check.transpose()? {
             Some(check) => {
@@ -338,7 +335,7 @@ fn parse(backend: Backend<impl Display>) -> Result<Backend<Authority>, Error> {
         |address: &Authority| address.port().is_some() && !address.host().is_empty() && !text.contains('@');
     match text.parse().ok().filter(is_valid) {
         Some(value) => Ok(Backend { name, value, weight, zone, priority }),
-        None => Err(Error::Config { field: "backends", range: "host:port", value: format!("{text:?}") }),
+        None => Err(InvalidConfig::new("backends", text, "host:port").into()),
     }
 }
 
@@ -347,11 +344,7 @@ fn parse_origin(origin: &str) -> Result<(Scheme, Authority), Error> {
     let parts = uri.unwrap_or_default().into_parts();
     let scheme = parts.scheme.filter(|scheme| [Scheme::HTTP, Scheme::HTTPS].contains(scheme));
     let range = "http://host or https://host, with an optional port";
-    scheme.zip(parts.authority).ok_or_else(|| Error::Config {
-        field: "origin",
-        range,
-        value: format!("{origin:?}"),
-    })
+    scheme.zip(parts.authority).ok_or_else(|| InvalidConfig::new("origin", origin, range).into())
 }
 
 impl Default for Builder {

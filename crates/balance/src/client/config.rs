@@ -5,7 +5,7 @@ use quorate_driver::{Checkable, InvalidConfig};
 use quorate_resilience::deserialize_duration;
 use quorate_resilience::retry::BudgetConfig;
 
-use crate::{Config, Error, Policy};
+use crate::{Config, Policy};
 
 /// Configuration for a [`Client`](super::Client). A [`Policy`] or [`Config`] converts into one with the other
 /// defaults.
@@ -68,8 +68,8 @@ impl ClientConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Config`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), Error> {
+    /// The first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
         let tick = Duration::from_millis(1);
         let keepalive = if self.keepalive_interval.is_zero() { DAY } else { self.keepalive_interval };
         for (field, value, least, range) in [
@@ -79,15 +79,11 @@ impl ClientConfig {
             ("stream_idle_timeout", self.stream_idle_timeout, Duration::ZERO, "at most a day"),
             ("keepalive_interval", keepalive, Duration::from_secs(10), "zero, or 10 s to a day"),
         ] {
-            if !(least..=DAY).contains(&value) {
-                return Err(Error::Config { field, range, value: format!("{value:?}") });
-            }
+            InvalidConfig::require((least..=DAY).contains(&value), field, value, range)?;
         }
-        if self.attempts == 0 {
-            return Err(Error::Config { field: "attempts", range: "at least 1", value: "0".into() });
-        }
-        self.budget.check().map_err(Error::from_health)?;
-        self.balancer.check()
+        InvalidConfig::require(self.attempts > 0, "attempts", self.attempts, "at least 1")?;
+        self.budget.check().map_err(|error| error.within("budget"))?;
+        self.balancer.check().map_err(|error| error.within("balancer"))
     }
 
     /// How long a call without a limit waits for its response head.
@@ -103,11 +99,7 @@ impl ClientConfig {
 
 impl Checkable for ClientConfig {
     fn check(&self) -> Result<(), InvalidConfig> {
-        Checkable::check(&self.balancer).map_err(|error| error.within("balancer"))?;
-        self.budget
-            .check()
-            .map_err(|error| Error::from_health(error).into_invalid_config().within("budget"))?;
-        Self::check(self).map_err(Error::into_invalid_config)
+        Self::check(self)
     }
 }
 

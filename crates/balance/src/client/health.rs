@@ -8,6 +8,7 @@ use bytes::Bytes;
 use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, Request, Uri, Version};
 use http_body::Body;
+use quorate_driver::InvalidConfig;
 
 use super::transport::Transport;
 use super::{BoxError, Endpoint, ReplayBody};
@@ -28,18 +29,11 @@ impl HealthCheck {
         let parsed =
             uri.parse().ok().filter(|uri: &Uri| uri.authority().is_none() && uri.path().starts_with('/'));
         let range = "a path that starts with `/`";
-        parsed.map(Self::Http).ok_or_else(|| Error::Config {
-            field: "health_check",
-            range,
-            value: format!("{uri:?}"),
-        })
+        parsed.map(Self::Http).ok_or_else(|| InvalidConfig::new("health_check", uri, range).into())
     }
 
     pub(super) fn grpc(service: &str) -> Result<Self, Error> {
-        if service.len() > 127 {
-            let value = format!("{service:?}");
-            return Err(Error::Config { field: "grpc_health_check", range: "at most 127 bytes", value });
-        }
+        InvalidConfig::require(service.len() <= 127, "grpc_health_check", service, "at most 127 bytes")?;
         Ok(Self::Grpc(service.into(), Arc::new(Once::new())))
     }
 

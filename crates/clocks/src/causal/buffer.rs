@@ -51,6 +51,13 @@ impl CausalConfig {
     }
 }
 
+#[cfg(feature = "std")]
+impl quorate_core::Checkable for CausalConfig {
+    fn check(&self) -> Result<(), quorate_core::InvalidConfig> {
+        self.validate().map_err(crate::config::shared)
+    }
+}
+
 /// A causal broadcast buffer: holds each message until everything its sender had sent or delivered is
 /// delivered.
 ///

@@ -8,15 +8,15 @@ use quorate_core::StoreId;
 use super::compare::join;
 use super::entries::{COUNT_MAX, Count, RETIRED};
 use super::version::VersionVector;
+use crate::Error;
 use crate::wire::Reader;
-use crate::{DottedSet, Error};
 
 /// A list of retired actors and their final counts, used to prune version vectors safely.
 ///
 /// Pruning by age or size makes a version look older than, or concurrent with, an unpruned one, which loses
 /// or resurrects data. Pruning preserves order only when all copies have the retirement mark and the same
 /// count. [`settle`](Self::settle) finds such actors, [`compact`](Self::compact) prunes them, and
-/// [`admit`](Self::admit) rejects stale vectors. [`DottedSet::compact`] and `CausalBuffer::compact` check and
+/// [`admit`](Self::admit) rejects stale vectors. [`DottedSet::compact`](crate::DottedSet::compact) and `CausalBuffer::compact` check and
 /// prune their own vectors.
 ///
 /// # Distribute the list first
@@ -117,22 +117,14 @@ impl Retired {
         self.merge(&Self::settled(copies))
     }
 
-    /// Like [`settle`](Self::settle), for all copies of a [`DottedSet`].
-    ///
-    /// An actor is skipped if any copy holds one of its values, which would look new to a pruned copy. Final
-    /// counts are not recorded: a set checks each value by its dot, so a lower count is harmless if the
-    /// retirement mark is present. The list cannot be merged with a list for vectors.
-    ///
-    /// # Errors
-    ///
-    /// The errors of [`merge`](Self::merge).
-    pub fn settle_sets<'a, T: 'a>(
+    /// Settles the contexts of a set's copies, without the actors of which a copy `holds` a value.
+    pub(crate) fn settle_contexts<'a>(
         &mut self,
-        copies: impl IntoIterator<Item = &'a DottedSet<T>>,
+        contexts: impl IntoIterator<Item = &'a VersionVector>,
+        holds: impl Fn(StoreId) -> bool,
     ) -> Result<usize, Error> {
-        let copies: Vec<_> = copies.into_iter().collect();
-        let mut settled = Self::settled(copies.iter().map(|copy| copy.context()));
-        settled.actors.0.retain(|actor, _| !copies.iter().any(|copy| copy.holds(StoreId::new(actor))));
+        let mut settled = Self::settled(contexts);
+        settled.actors.0.retain(|actor, _| !holds(StoreId::new(actor)));
         settled.actors.0.counts_mut().fill(ANY_COUNT);
         self.merge(&settled)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_core::NodeId;
+use quorate_core::{InvalidConfig, NodeId};
 
 use super::points::{Points, placement};
 use crate::topology::Topology;
@@ -92,8 +92,8 @@ impl CassandraRing {
             }
         }
         tokens.sort_unstable();
-        if tokens.windows(2).any(|pair| pair[0].0 == pair[1].0 && pair[0].1 != pair[1].1) {
-            return Err(Error::Config { field: "tokens", reason: "must not be shared between nodes" });
+        if let Some(pair) = tokens.windows(2).find(|pair| pair[0].0 == pair[1].0 && pair[0].1 != pair[1].1) {
+            return Err(InvalidConfig::new("tokens", pair[0].0, "tokens that no two nodes share").into());
         }
         Ok(Self(Points::new(tokens, ids, cassandra_token)))
     }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use quorate_core::NodeId;
+use quorate_core::{InvalidConfig, NodeId};
 use xxhash_rust::xxh64::xxh64;
 
 use super::points::{Points, placement};
@@ -68,10 +68,12 @@ impl EnvoyRing {
         list: impl IntoIterator<Item = Server>,
     ) -> Result<Self, Error> {
         if size_min == 0 || size_min > size_max || size_max > 8 << 20 {
-            return Err(Error::Config {
-                field: "size_min",
-                reason: "must be 1 to `size_max`, which must be at most 2^23",
-            });
+            return Err(InvalidConfig::new(
+                "size_min",
+                size_min,
+                "1 to `size_max`, which must be at most 2^23",
+            )
+            .into());
         }
         let list = servers(list)?;
         let total = total(&list) as f64;
@@ -149,7 +151,7 @@ impl EnvoyMaglev {
     /// [`Error::TooManyNodes`] if servers outnumber entries.
     pub fn with_table(size: u32, list: impl IntoIterator<Item = Server>) -> Result<Self, Error> {
         if !(3..=5_000_011).contains(&size) || !is_prime(size) {
-            return Err(Error::Config { field: "size", reason: "must be a prime of 3 to 5,000,011" });
+            return Err(InvalidConfig::new("size", size, "a prime of 3 to 5,000,011").into());
         }
         let mut list: Vec<(String, Server)> =
             servers(list)?.into_iter().map(|server| (server.address(), server)).collect();

@@ -1,5 +1,7 @@
 //! The ketama rings of libketama and libmemcached.
 
+use quorate_core::InvalidConfig;
+
 use super::md5::md5;
 use super::points::{Points, placement};
 use super::{Server, check_points, servers, total};
@@ -64,8 +66,8 @@ impl KetamaRing {
         list: impl IntoIterator<Item = Server>,
     ) -> Result<Self, Error> {
         let list = servers(list)?;
-        if list.iter().any(|server| server.weight != 1) {
-            return Err(Error::Config { field: "weight", reason: "must be 1 in an unweighted ring" });
+        if let Some(server) = list.iter().find(|server| server.weight != 1) {
+            return Err(InvalidConfig::new("weight", server.weight, "1 in an unweighted ring").into());
         }
         check_points(list.len() as u64 * 100)?;
         let hash: fn(&[u8]) -> u32 = match hash {

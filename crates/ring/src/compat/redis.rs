@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use crc::{CRC_16_XMODEM, Crc};
-use quorate_core::NodeId;
+use quorate_core::{InvalidConfig, NodeId};
 
 use crate::{Error, Placement};
 
@@ -53,10 +53,9 @@ impl RedisCluster {
             nodes.push(node);
             for slot in range {
                 let entry = owners.get_mut(usize::from(slot));
-                let entry =
-                    entry.ok_or(Error::Config { field: "ranges", reason: "must not exceed slot 16,383" })?;
+                let entry = entry.ok_or_else(|| InvalidConfig::new("ranges", slot, "slots up to 16,383"))?;
                 if entry.replace(node).is_some() {
-                    return Err(Error::Config { field: "ranges", reason: "must not overlap" });
+                    return Err(InvalidConfig::new("ranges", slot, "each slot in at most one range").into());
                 }
             }
         }

@@ -43,9 +43,7 @@ pub(super) fn point_count(config: RingConfig, node: Node) -> u32 {
 
 /// The total number of points. Fails if a ring cannot hold that many.
 pub(super) fn count_points(config: RingConfig, nodes: &[Node]) -> Result<usize, Error> {
-    if config.check().is_err() {
-        return Err(Error::Config { field: "points_per_weight", reason: "must be 1 to 65,536" });
-    }
+    config.check()?;
     // At most 2²⁴ nodes of 2³² times 2¹⁶ each: no overflow in 128 bits, and the sum saturates into an error.
     let weights: u128 = nodes.iter().map(|node| u128::from(node.weight)).sum();
     let count = weights * u128::from(config.points_per_weight);

@@ -1,4 +1,4 @@
-//! The bytes of the registry's calls, as release 0.1.3 sends them. A change needs a new format version.
+//! The bytes of the registry's calls. A change needs a new format version.
 
 use std::fmt::Debug;
 use std::time::Duration;
