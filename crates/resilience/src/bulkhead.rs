@@ -41,7 +41,7 @@ use self::reservation::Reservation;
 use self::waiters::Waiters;
 use crate::caller::Caller;
 use crate::clock::Timer;
-use crate::error::{ConfigError, Rejected, RejectedBy};
+use crate::error::{InvalidConfig, Rejected, RejectedBy};
 use crate::sync::{AtomicU32, AtomicU64, CachePadded, Mutex, Ordering, SpinBackoff, hold};
 use crate::timeout::Deadline;
 
@@ -113,8 +113,8 @@ impl Bulkhead {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: BulkheadConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: BulkheadConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         let weights = if config.weights.is_empty() { &[1][..] } else { &config.weights[..] };
         let weight_sum: u64 = weights.iter().map(|weight| u64::from(*weight)).sum();

@@ -69,7 +69,7 @@ use self::tunables::Tunables;
 use self::window::SlidingWindow;
 pub use self::window::{Counts, Window};
 use crate::clock::Clock;
-use crate::error::{ConfigError, Rejected};
+use crate::error::{InvalidConfig, Rejected};
 use crate::sync::{AtomicU32, AtomicU64, Ordering};
 
 /// A circuit breaker (Nygard, 2007): it rejects calls to a failing or slow dependency and probes for
@@ -150,8 +150,8 @@ impl Breaker {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: BreakerConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: BreakerConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         Ok(Self {
             word: AtomicU64::new(StateWord::new(Kind::Closed, 0).0),
@@ -326,8 +326,8 @@ impl Breaker {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if a field is out of range, or if `window` or `seed` differs. Nothing is changed.
-    pub fn reconfigure(&self, config: &BreakerConfig) -> Result<(), ConfigError> {
+    /// [`InvalidConfig`] if a field is out of range, or if `window` or `seed` differs. Nothing is changed.
+    pub fn reconfigure(&self, config: &BreakerConfig) -> Result<(), InvalidConfig> {
         self.tunables.change(config)
     }
 

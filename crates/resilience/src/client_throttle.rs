@@ -29,7 +29,7 @@ use quorate_core::{Rng, Time};
 
 pub use self::cubic_limiter::CubicLimiter;
 use self::recent::Recent;
-use crate::error::{ConfigError, Rejected, RejectedBy};
+use crate::error::{InvalidConfig, Rejected, RejectedBy, check_rules};
 use crate::rate::Rate;
 use crate::sync::{AtomicU64, Ordering};
 
@@ -116,8 +116,8 @@ impl AdmissionConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
         // The settings that a rule lacks get values that pass.
         let (percent, threshold, aggression, most) = match self.rule {
             AdmissionRule::Throttle { percent } => (percent, Rate::ALL, 1, Rate::ZERO),
@@ -126,12 +126,12 @@ impl AdmissionConfig {
             }
         };
         let spans = Duration::from_secs(1)..=Duration::from_secs(3600);
-        ConfigError::first([
-            ("percent", percent.into(), "100 to 10,000", (100..=10_000).contains(&percent)),
-            ("threshold", threshold.into(), "above zero", threshold > Rate::ZERO),
-            ("aggression", aggression.into(), "1 to 8", (1..=8).contains(&aggression)),
-            ("most", most.into(), "below 100 %", most < Rate::ALL),
-            ("span", self.span.into(), "1 s to an hour", spans.contains(&self.span)),
+        check_rules([
+            ("percent", &percent, "100 to 10,000", (100..=10_000).contains(&percent)),
+            ("threshold", &threshold, "above zero", threshold > Rate::ZERO),
+            ("aggression", &aggression, "1 to 8", (1..=8).contains(&aggression)),
+            ("most", &most, "below 100 %", most < Rate::ALL),
+            ("span", &self.span, "1 s to an hour", spans.contains(&self.span)),
         ])
     }
 }
@@ -141,8 +141,8 @@ impl Admission {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: AdmissionConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: AdmissionConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         Ok(Self {
             recent: Recent::new(config.span),

@@ -1,12 +1,12 @@
 //! The traits that all quorate crates share: `Checkable` for configs and `HasOutcome` for errors.
 
-use quorate_core::{HasOutcome, InvalidConfig, Outcome};
+use quorate_core::{Checkable, HasOutcome, InvalidConfig, Outcome};
 
 use crate::adaptive_concurrency::{AimdConfig, GradientConfig, MinRttConfig, VegasConfig};
 use crate::bulkhead::BulkheadConfig;
 use crate::circuit_breaker::BreakerConfig;
 use crate::client_throttle::AdmissionConfig;
-use crate::error::{ConfigError, NotSent, Rejected};
+use crate::error::{NotSent, Rejected};
 use crate::health::{CheckConfig, HealthConfig, OutlierConfig};
 use crate::hedge::HedgeConfig;
 use crate::load_shed::{CodelConfig, DagorConfig, ShedQueueConfig};
@@ -15,34 +15,55 @@ use crate::rate_limit::FairQueueConfig;
 use crate::retry::{BudgetConfig, Failure, RetryConfig, TokenConfig};
 use crate::timeout::TimeoutConfig;
 
-impl From<ConfigError> for InvalidConfig {
-    fn from(error: ConfigError) -> Self {
-        Self::new(error.field, format_args!("{}", error.value()), error.range)
-    }
-}
-
-/// Implements `Checkable` through an inherent method. Field names lose `$prefix`.
+/// Implements `Checkable` through the inherent `check`.
 macro_rules! check_config {
-    ($method:ident, $prefix:literal: $($config:ident),+) => {$(
-        impl quorate_core::Checkable for $config {
+    ($($config:ident),+) => {$(
+        impl Checkable for $config {
             #[deny(unconditional_recursion)]
             fn check(&self) -> Result<(), InvalidConfig> {
-                Self::$method(self).map_err(|mut error: ConfigError| {
-                    error.field = error.field.trim_start_matches($prefix);
-                    error.into()
-                })
+                Self::check(self)
             }
         }
     )+};
 }
 
-check_config!(check, "":
-    AdmissionConfig, AimdConfig, BreakerConfig, BudgetConfig, BulkheadConfig, CodelConfig, DagorConfig,
-    FairQueueConfig, GradientConfig, HealthConfig, HedgeConfig, MinRttConfig, RetryConfig, ShedQueueConfig,
-    TimeoutConfig, TokenConfig, VegasConfig
+check_config!(
+    AdmissionConfig,
+    AimdConfig,
+    BreakerConfig,
+    BudgetConfig,
+    BulkheadConfig,
+    CodelConfig,
+    DagorConfig,
+    FairQueueConfig,
+    GradientConfig,
+    HealthConfig,
+    HedgeConfig,
+    MinRttConfig,
+    RetryConfig,
+    ShedQueueConfig,
+    TimeoutConfig,
+    TokenConfig,
+    VegasConfig
 );
-check_config!(validate, "checks.": CheckConfig);
-check_config!(validate, "outliers.": OutlierConfig);
+
+impl Checkable for CheckConfig {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        self.validate().map_err(|error| without_prefix(&error, "checks."))
+    }
+}
+
+impl Checkable for OutlierConfig {
+    fn check(&self) -> Result<(), InvalidConfig> {
+        self.validate().map_err(|error| without_prefix(&error, "outliers."))
+    }
+}
+
+/// Names a field of a part of [`HealthConfig`] as that part does.
+fn without_prefix(error: &InvalidConfig, prefix: &str) -> InvalidConfig {
+    let field = error.field().trim_start_matches(prefix).to_owned();
+    InvalidConfig::new(field, format_args!("{}", error.value()), error.allowed())
+}
 
 quorate_core::impl_has_outcome!(Failure, Rejected);
 #[cfg(feature = "http")]

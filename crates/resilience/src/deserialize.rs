@@ -18,7 +18,7 @@ use crate::adaptive_concurrency::{AimdConfig, GradientConfig, MinRttConfig, Vega
 use crate::bulkhead::BulkheadConfig;
 use crate::circuit_breaker::{BreakerConfig, Window};
 use crate::client_throttle::{AdmissionConfig, AdmissionRule};
-use crate::error::ConfigError;
+use crate::error::InvalidConfig;
 use crate::health::{CheckConfig, HealthConfig, OutlierConfig};
 use crate::hedge::HedgeConfig;
 use crate::load_shed::{CodelConfig, DagorConfig, ShedQueueConfig};
@@ -173,7 +173,7 @@ enum Invalid {
     #[error("{0}")]
     Fields(&'static str),
     #[error(transparent)]
-    Value(#[from] ConfigError),
+    Value(#[from] InvalidConfig),
 }
 
 #[derive(Default)]

@@ -44,6 +44,8 @@ mod owner;
 mod peers;
 mod quotas;
 mod registry;
+mod scale;
+mod shared;
 mod state;
 mod status;
 mod table;

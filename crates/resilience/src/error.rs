@@ -6,88 +6,18 @@ use std::time::Duration;
 use quorate_core::Outcome;
 use thiserror::Error;
 
-use crate::circuit_breaker::Window;
-use crate::rate::Rate;
-
 pub use crate::not_sent::NotSent;
-pub use quorate_core::HasOutcome;
-
-/// A configuration value is out of range. Nothing was created or changed.
-///
-/// ```
-/// let error = quorate_resilience::rate_limit::Quota::per_second(0, 10).unwrap_err();
-/// assert_eq!(
-///     error.to_string(),
-///     "invalid configuration, not applied: `permits` must be at least 1, but is 0"
-/// );
-/// ```
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[error("invalid configuration, not applied: `{field}` must be {range}, but is {value}")]
-#[non_exhaustive]
-pub struct ConfigError {
-    /// The name of the field or argument.
-    pub field: &'static str,
-    /// A human-readable description of the allowed values.
-    pub range: &'static str,
-    value: Value,
-}
+pub use quorate_core::{HasOutcome, InvalidConfig};
 
 /// A field's name, its value, the allowed values, and whether the value is among them.
-type Rule = (&'static str, Value, &'static str, bool);
+type Rule<'a> = (&'static str, &'a dyn fmt::Debug, &'static str, bool);
 
-impl ConfigError {
-    /// Returns the rejected value, for display.
-    pub fn value(&self) -> impl fmt::Display + use<> {
-        self.value
+/// Reports the first rule that does not hold.
+pub(crate) fn check_rules<const N: usize>(rules: [Rule<'_>; N]) -> Result<(), InvalidConfig> {
+    for (field, value, allowed, holds) in rules {
+        InvalidConfig::require(holds, field, value, allowed)?;
     }
-
-    /// Reports the first rule that does not hold.
-    pub(crate) fn first<const N: usize>(rules: [Rule; N]) -> Result<(), Self> {
-        match rules.into_iter().find(|(.., holds)| !holds) {
-            None => Ok(()),
-            Some((field, value, range, _)) => Err(Self { field, range, value }),
-        }
-    }
-}
-
-/// A rejected value. It is not a `String`, because `ConfigError` is `Copy`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Value {
-    Number(u64),
-    Duration(Duration),
-    Rate(Rate),
-    Window(Window),
-}
-
-macro_rules! values {
-    ($($from:ty => $make:expr,)*) => {$(
-        impl From<$from> for Value {
-            fn from(value: $from) -> Self {
-                $make(value)
-            }
-        }
-    )*};
-}
-
-values! {
-    u8 => |number| Self::Number(u64::from(number)),
-    u32 => |number| Self::Number(u64::from(number)),
-    usize => |number| Self::Number(number as u64),
-    u64 => Self::Number,
-    Duration => Self::Duration,
-    Rate => Self::Rate,
-    Window => Self::Window,
-}
-
-impl fmt::Display for Value {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Number(number) => write!(f, "{number}"),
-            Self::Duration(duration) => write!(f, "{duration:?}"),
-            Self::Rate(rate) => write!(f, "{rate}"),
-            Self::Window(window) => write!(f, "{window:?}"),
-        }
-    }
+    Ok(())
 }
 
 /// A local policy rejected a call before it started.

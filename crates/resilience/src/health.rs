@@ -39,7 +39,7 @@ use self::endpoint::{CheckStatus, Endpoint, PendingCheck};
 pub use self::readiness::{EndpointChange, EndpointChanges, Readiness, ReadinessPublisher, readiness};
 pub use self::shared::{HealthDriver, SharedHealth};
 use crate::clock::step::SteadyTime;
-use crate::error::ConfigError;
+use crate::error::InvalidConfig;
 use crate::rate::Rate;
 
 pub use quorate_core::{Liveness, NodeId};
@@ -143,8 +143,8 @@ impl Health {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: HealthConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: HealthConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         Ok(Self {
             config,

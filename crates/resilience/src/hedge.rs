@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 use crate::quantile::Quantile;
 use crate::rate::Rate;
 use crate::retry::Budget;
@@ -67,17 +67,17 @@ impl HedgeConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
         Quantile::check_span(self.span)?;
-        ConfigError::first([
+        check_rules([
             (
                 "most",
-                self.most.into(),
+                &self.most,
                 "at least `least`, and above zero",
                 self.most >= self.least && !self.most.is_zero(),
             ),
-            ("hedges", self.hedges.into(), "1 to 8", (1..=8).contains(&self.hedges)),
+            ("hedges", &self.hedges, "1 to 8", (1..=8).contains(&self.hedges)),
         ])
     }
 }
@@ -101,8 +101,8 @@ impl HedgePolicy {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: HedgeConfig, budget: impl Into<Budget>) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: HedgeConfig, budget: impl Into<Budget>) -> Result<Self, InvalidConfig> {
         config.check()?;
         let quantile = Quantile::new(config.quantile, config.span)?;
         Ok(Self { config, quantile, budget: Some(budget.into()) })
@@ -114,8 +114,8 @@ impl HedgePolicy {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn without_budget(config: HedgeConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn without_budget(config: HedgeConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         let quantile = Quantile::new(config.quantile, config.span)?;
         Ok(Self { config, quantile, budget: None })

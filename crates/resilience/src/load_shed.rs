@@ -34,7 +34,7 @@ pub use self::dagor::{Dagor, DagorConfig};
 #[doc(alias("load shedding"))]
 pub use self::line::LoadShedder;
 use crate::caller::Priority;
-use crate::error::{ConfigError, Rejected, RejectedBy};
+use crate::error::{InvalidConfig, Rejected, RejectedBy, check_rules};
 use crate::lists::{List, Lists};
 
 /// A load-shedding priority queue with deadlines, CoDel and adaptive LIFO ("Fail at Scale", Maurer, 2015).
@@ -97,12 +97,12 @@ impl ShedQueueConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
         self.codel.check()?;
-        ConfigError::first([
-            ("capacity", self.capacity.into(), "1 to 10,000,000", (1..=10_000_000).contains(&self.capacity)),
-            ("sojourn_max", self.sojourn_max.into(), "above zero", !self.sojourn_max.is_zero()),
+        check_rules([
+            ("capacity", &self.capacity, "1 to 10,000,000", (1..=10_000_000).contains(&self.capacity)),
+            ("sojourn_max", &self.sojourn_max, "above zero", !self.sojourn_max.is_zero()),
         ])
     }
 }
@@ -124,8 +124,8 @@ impl<T> ShedQueue<T> {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: ShedQueueConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: ShedQueueConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         Ok(Self {
             codel: Codel::new(config.codel)?,

@@ -7,7 +7,7 @@ use quorate_core::Time;
 
 use crate::clock;
 use crate::clock::step::{SKEW_TOLERANCE_NANOS, StepOffset};
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 use crate::rate::Rate;
 use crate::sync::{AtomicU64, Ordering};
 
@@ -71,8 +71,8 @@ impl Quantile {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(quantile: Rate, span: Duration) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(quantile: Rate, span: Duration) -> Result<Self, InvalidConfig> {
         Self::check_span(span)?;
         let counts = [(); 2].map(|()| (0..BUCKETS).map(|_| AtomicU64::new(0)).collect());
         Ok(Self {
@@ -87,9 +87,9 @@ impl Quantile {
         })
     }
 
-    pub(crate) fn check_span(span: Duration) -> Result<(), ConfigError> {
+    pub(crate) fn check_span(span: Duration) -> Result<(), InvalidConfig> {
         let spans = Duration::from_millis(1)..=LONGEST;
-        ConfigError::first([("span", span.into(), "1 ms to an hour", spans.contains(&span))])
+        check_rules([("span", &span, "1 ms to an hour", spans.contains(&span))])
     }
 
     /// Records a latency. Omit cancelled calls, whose duration reflects only the caller's timeout.

@@ -62,7 +62,7 @@ pub use self::run::retry;
 pub(crate) use self::state::RetryState;
 #[doc(hidden)]
 pub use self::state::{Repeat, Target};
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 
 pub use quorate_core::{Backoff, Jitter, Rng};
 
@@ -111,17 +111,17 @@ impl RetryConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
-        ConfigError::first([
-            ("attempts", self.attempts.into(), "at least 1", self.attempts > 0),
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
+        check_rules([
+            ("attempts", &self.attempts, "at least 1", self.attempts > 0),
             (
                 "longest_pause",
-                self.longest_pause.into(),
+                &self.longest_pause,
                 "at least first_pause",
                 self.longest_pause >= self.first_pause,
             ),
-            ("total", self.window().into(), "above zero", !self.window().is_zero()),
+            ("total", &self.window(), "above zero", !self.window().is_zero()),
         ])
     }
 
@@ -163,8 +163,8 @@ impl RetryPolicy {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: RetryConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: RetryConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         Ok(Self { config, pauses: Pauses::Doubling, budget: None, idempotent: false, own_rejections: false })
     }

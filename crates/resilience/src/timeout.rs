@@ -28,7 +28,7 @@ use std::time::Duration;
 use quorate_core::Time;
 
 pub use self::deadline::Deadline;
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 use crate::quantile::Quantile;
 use crate::rate::Rate;
 
@@ -64,13 +64,13 @@ impl TimeoutConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
         Quantile::check_span(self.span)?;
-        ConfigError::first([
-            ("percent", self.percent.into(), "100 to 10,000", (100..=10_000).contains(&self.percent)),
-            ("least", self.least.into(), "above zero", !self.least.is_zero()),
-            ("most", self.most.into(), "at least `least`", self.most >= self.least),
+        check_rules([
+            ("percent", &self.percent, "100 to 10,000", (100..=10_000).contains(&self.percent)),
+            ("least", &self.least, "above zero", !self.least.is_zero()),
+            ("most", &self.most, "at least `least`", self.most >= self.least),
         ])
     }
 }
@@ -91,8 +91,8 @@ impl AdaptiveTimeout {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: TimeoutConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: TimeoutConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         Ok(Self { config, quantile: Quantile::new(config.quantile, config.span)? })
     }

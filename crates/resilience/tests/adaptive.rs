@@ -310,16 +310,16 @@ fn lower_priorities_leave_room_for_higher_ones() {
 
 #[test]
 fn invalid_configurations_are_refused_at_build() {
-    let aimd = |config| Aimd::new(config).expect_err("it is out of range").field;
+    let aimd = |config| Aimd::new(config).expect_err("it is out of range").field().to_owned();
     assert_eq!(aimd(AimdConfig { least: 0, ..AimdConfig::default() }), "least");
     assert_eq!(aimd(AimdConfig { initial: 300, ..AimdConfig::default() }), "initial");
     assert_eq!(aimd(AimdConfig { backoff: Rate::ALL, ..AimdConfig::default() }), "backoff");
     let config = GradientConfig { tolerance_percent: 99, ..GradientConfig::default() };
-    assert_eq!(Gradient::new(config).expect_err("it is out of range").field, "tolerance_percent");
+    assert_eq!(Gradient::new(config).expect_err("it is out of range").field(), "tolerance_percent");
     let config = MinRttConfig { probe_calls: 0, ..MinRttConfig::default() };
-    assert_eq!(MinRtt::new(config).expect_err("it is out of range").field, "probe_calls");
+    assert_eq!(MinRtt::new(config).expect_err("it is out of range").field(), "probe_calls");
     let config = VegasConfig { most: 0, ..VegasConfig::default() };
-    assert_eq!(Vegas::new(config).expect_err("it is out of range").field, "most");
+    assert_eq!(Vegas::new(config).expect_err("it is out of range").field(), "most");
 }
 
 proptest! {

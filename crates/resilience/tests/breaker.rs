@@ -373,7 +373,7 @@ fn wrong_configurations_are_refused_by_field() {
     let fault = |change: fn(&mut BreakerConfig)| {
         let mut config = BreakerConfig::default();
         change(&mut config);
-        Breaker::new(config).expect_err("the field is wrong").field
+        Breaker::new(config).expect_err("the field is wrong").field().to_owned()
     };
     assert_eq!(fault(|config| config.window = Window::Calls(0)), "window");
     assert_eq!(fault(|config| config.window = Window::Calls(40_000)), "window");
@@ -500,7 +500,7 @@ fn transitions_are_ordered_across_threads() {
 #[test]
 fn slices_that_are_too_short_are_refused() {
     let window = Window::Time { span: Duration::from_millis(1), slices: 1_024 };
-    assert_eq!(Breaker::new(config(window, 1)).expect_err("they are a microsecond").field, "window");
+    assert_eq!(Breaker::new(config(window, 1)).expect_err("they are a microsecond").field(), "window");
 }
 
 /// A clock that counts its reads, and advances by a millisecond at each.

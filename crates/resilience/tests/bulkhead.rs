@@ -148,7 +148,7 @@ fn a_partition_of_one_percent_has_one_permit() {
     let bulkhead = parted(10, &[99, 1]);
     assert_eq!([bulkhead.share(0), bulkhead.share(1), bulkhead.share(7)], [9, 1, 1]);
     let config = BulkheadConfig { weights: vec![0, 1], ..BulkheadConfig::default() };
-    assert_eq!(Bulkhead::new(config).expect_err("no weight").field, "weights");
+    assert_eq!(Bulkhead::new(config).expect_err("no weight").field(), "weights");
 }
 
 #[test]
@@ -516,7 +516,8 @@ proptest! {
 
 #[test]
 fn a_config_out_of_range_names_its_field() {
-    let field = |config: BulkheadConfig| Bulkhead::new(config).expect_err("it is out of range").field;
+    let field =
+        |config: BulkheadConfig| Bulkhead::new(config).expect_err("it is out of range").field().to_owned();
     assert_eq!(field(BulkheadConfig { limit: 0, ..BulkheadConfig::default() }), "limit");
     assert_eq!(field(BulkheadConfig { queue: 1 << 30, ..BulkheadConfig::default() }), "queue");
     let reclaim = Duration::from_secs(4_000);

@@ -141,4 +141,10 @@ fn anyhow_prints_a_rejection_and_a_boxed_cause_once() {
     let boxed = || BoxCallError::from(failed(Query::Io(disk_full())));
     assert_eq!(chain(boxed()), ["the call failed", "query failed", "disk full"]);
     assert_eq!(format!("{:#}", boxed()), "the call failed: query failed");
+
+    let root = || failed(BoxError::from(Query::NoRow));
+    assert_eq!(chain(root()), ["the call failed", "no such row"]);
+    assert_eq!(chain(failed(root())), ["the call failed", "no such row"]);
+    assert_eq!(format!("{:#}", root()), "the call failed: no such row");
+    assert_eq!(chain(failed(BoxError::from(Query::Io(disk_full())))), ["query failed", "disk full"]);
 }

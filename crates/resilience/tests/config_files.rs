@@ -47,8 +47,7 @@ fn each_config_has_defaults_rejects_unknown_fields_and_is_validated() {
             assert_eq!(load::<$config>(""), $config::default());
             assert!(error::<$config>("typo = 1").starts_with("unknown field `typo`, expected"));
             let message = error::<$config>(&format!("{} = {:?}", stringify!($field), $bad));
-            assert!(message.contains(concat!(stringify!($field), "` must be")), "{message}");
-            assert!(message.ends_with(&format!("but is {}", $bad)), "{message}");
+            assert!(message.contains(&format!("{}` is {}; allowed: ", stringify!($field), $bad)), "{message}");
         )*};
     }
     check! {
@@ -142,7 +141,7 @@ fn a_malformed_value_names_its_field_and_itself() {
 #[test]
 fn missing_repeated_and_conflicting_fields_are_rejected() {
     assert_eq!(error::<Quota>("permits = 5"), "missing field `burst`");
-    assert!(error::<Quota>("permits = 0\nburst = 1").ends_with("`permits` must be at least 1, but is 0"));
+    assert!(error::<Quota>("permits = 0\nburst = 1").ends_with("`permits` is 0; allowed: at least 1"));
     assert!(error::<BreakerConfig>("window = { calls = 5, span = '1s' }").starts_with("`window` needs"));
     assert!(error::<AdmissionConfig>("rule = { percent = 150, most = 0.5 }").starts_with("`rule` needs"));
     let repeated = serde_json::from_str::<RetryConfig>(r#"{"attempts": 2, "attempts": 3}"#);

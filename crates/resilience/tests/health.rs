@@ -287,7 +287,7 @@ fn endpoints_are_bounded() {
     assert!(health.deadline().is_none() && health.insert(at(0), node(2)));
     let checks = Some(CheckConfig { rise: 0, ..CheckConfig::default() });
     let wrong = Health::new(HealthConfig { checks, ..HealthConfig::default() });
-    assert_eq!(wrong.expect_err("it never rises").field, "checks.rise");
+    assert_eq!(wrong.expect_err("it never rises").field(), "checks.rise");
 }
 
 proptest! {

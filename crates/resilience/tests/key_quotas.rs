@@ -67,7 +67,7 @@ fn the_own_quotas_are_bounded_and_a_full_table_does_not_affect_them() {
     let limiter = KeyedLimiter::new(per_hour(1), 1, 7).unwrap();
     assert!((0..1_000_u64).filter(|key| limiter.check(NOW, key).is_err()).count() > 0);
     limiter.set_key_quota(NOW, "first", per_hour(3)).unwrap();
-    assert_eq!(limiter.set_key_quota(NOW, "second", per_hour(3)).unwrap_err().field, "keys");
+    assert_eq!(limiter.set_key_quota(NOW, "second", per_hour(3)).unwrap_err().field(), "keys");
     limiter.set_key_quota(NOW, "first", per_hour(4)).unwrap();
     assert_eq!(drain(&limiter, NOW, "first"), 4);
     limiter.remove_key_quota(NOW, "first");

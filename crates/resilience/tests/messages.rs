@@ -45,16 +45,25 @@ fn a_config_error_gives_the_field_the_range_and_the_value() {
     let breaker = BreakerConfig::default;
     let window = |window| BreakerConfig { window, ..breaker() }.check();
     for (result, message) in [
-        (BreakerConfig { probes: 300, ..breaker() }.check(), "`probes` must be 1 to 255, but is 300"),
-        (BreakerConfig { open_max: Duration::from_millis(250), ..breaker() }.check(), "a day, but is 250ms"),
-        (BreakerConfig { slow_rate: Rate::ZERO, ..breaker() }.check(), "above zero, but is 0 %"),
-        (window(Window::Calls(40_000)), "1 to 32,767 calls, but is 40000"),
-        (window(Window::Time { span: Duration::from_millis(1), slices: 20 }), "100 us, but is 50µs"),
-        (BulkheadConfig { weights: vec![3, 0], ..BulkheadConfig::default() }.check(), "each, but is 0"),
+        (BreakerConfig { probes: 300, ..breaker() }.check(), "`probes` is 300; allowed: 1 to 255"),
+        (
+            BreakerConfig { open_max: Duration::from_millis(250), ..breaker() }.check(),
+            "is 250ms; allowed: open_for to a day",
+        ),
+        (BreakerConfig { slow_rate: Rate::ZERO, ..breaker() }.check(), "is 0 %; allowed: above zero"),
+        (window(Window::Calls(40_000)), "is 40000; allowed: 1 to 32,767 calls"),
+        (
+            window(Window::Time { span: Duration::from_millis(1), slices: 20 }),
+            "is 50µs; allowed: slices of at least 100 us",
+        ),
+        (
+            BulkheadConfig { weights: vec![3, 0], ..BulkheadConfig::default() }.check(),
+            "is 0; allowed: 1 to 1,000,000 each",
+        ),
     ] {
         let error = result.unwrap_err();
         assert!(error.to_string().ends_with(message), "{error}");
-        assert!(message.ends_with(&format!(" {}", error.value())));
+        assert!(message.contains(&format!("is {};", error.value())));
     }
 }
 

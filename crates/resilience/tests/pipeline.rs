@@ -458,10 +458,10 @@ fn a_breaker_is_changed_while_it_counts() {
     assert_eq!(breaker.state(now), BreakerState::Open, "one of two, counted before and after");
     assert_eq!(breaker.config(), config);
     config.window = Window::Calls(5);
-    assert_eq!(breaker.reconfigure(&config).expect_err("it is another window").field, "window");
+    assert_eq!(breaker.reconfigure(&config).expect_err("it is another window").field(), "window");
     config.window = Window::Calls(4);
     config.probes = 0;
-    assert_eq!(breaker.reconfigure(&config).expect_err("it is out of range").field, "probes");
+    assert_eq!(breaker.reconfigure(&config).expect_err("it is out of range").field(), "probes");
 }
 
 #[test]

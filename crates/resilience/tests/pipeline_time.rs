@@ -290,7 +290,8 @@ fn a_rejected_call_is_reported_once_and_without_attempts() {
 
 #[test]
 fn unlimited_hedges_are_refused() {
-    let fault = |config| HedgePolicy::without_budget(config).expect_err("it is out of range").field;
+    let fault =
+        |config| HedgePolicy::without_budget(config).expect_err("it is out of range").field().to_owned();
     assert_eq!(fault(HedgeConfig { hedges: 9, ..HedgeConfig::default() }), "hedges");
     assert_eq!(fault(HedgeConfig { hedges: 0, ..HedgeConfig::default() }), "hedges");
     let none = HedgeConfig { least: Duration::ZERO, most: Duration::ZERO, ..HedgeConfig::default() };

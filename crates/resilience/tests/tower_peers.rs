@@ -86,7 +86,7 @@ async fn a_service_that_fails_to_become_ready_says_why() {
     handle.send_error("shut down");
     let error = assert_ready_err!(service.poll_ready());
     assert_eq!((error.outcome(), error.attempts()), (Outcome::NotDone, 0));
-    assert_eq!(error.to_string(), "shut down");
+    assert_eq!(format!("{error:#}"), "the call failed: shut down");
 }
 
 #[tokio::test(flavor = "current_thread")]

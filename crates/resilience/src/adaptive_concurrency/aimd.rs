@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{LimitLaw, LimitSample};
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 use crate::rate::Rate;
 
 /// Additive increase, multiplicative decrease (Chiu and Jain, 1989), for an
@@ -27,7 +27,7 @@ use crate::rate::Rate;
 /// assert_eq!(aimd.limit(), 20);
 /// aimd.sample(&LimitSample { dropped: true, ..success });
 /// assert_eq!(aimd.limit(), 18); // 90 % of 20
-/// # Ok::<(), quorate_resilience::error::ConfigError>(())
+/// # Ok::<(), quorate_resilience::error::InvalidConfig>(())
 /// ```
 #[derive(Clone, Debug)]
 pub struct Aimd {
@@ -61,18 +61,18 @@ impl AimdConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
-        ConfigError::first([
-            ("least", self.least.into(), "at least 1", self.least >= 1),
-            ("most", self.most.into(), "`least` to 1,000,000", (self.least..=1_000_000).contains(&self.most)),
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
+        check_rules([
+            ("least", &self.least, "at least 1", self.least >= 1),
+            ("most", &self.most, "`least` to 1,000,000", (self.least..=1_000_000).contains(&self.most)),
             (
                 "initial",
-                self.initial.into(),
+                &self.initial,
                 "between `least` and `most`",
                 (self.least..=self.most).contains(&self.initial),
             ),
-            ("backoff", self.backoff.into(), "below 100 %", self.backoff < Rate::ALL),
+            ("backoff", &self.backoff, "below 100 %", self.backoff < Rate::ALL),
         ])
     }
 }
@@ -82,8 +82,8 @@ impl Aimd {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: AimdConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: AimdConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         Ok(Self { config, limit: config.initial })
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{LimitLaw, LimitSample};
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 use crate::rate::Rate;
 
 /// The Gradient2 algorithm of Netflix's concurrency-limits, for an
@@ -33,7 +33,7 @@ use crate::rate::Rate;
 /// assert!(gradient.limit() > 100, "steady latency raises the limit");
 /// (0..10).for_each(|_| gradient.sample(&call(50)));
 /// assert!(gradient.limit() < 100, "rising latency lowers it");
-/// # Ok::<(), quorate_resilience::error::ConfigError>(())
+/// # Ok::<(), quorate_resilience::error::InvalidConfig>(())
 /// ```
 #[doc(alias("Gradient2"))]
 #[derive(Clone, Debug)]
@@ -89,27 +89,27 @@ impl GradientConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
-        ConfigError::first([
-            ("least", self.least.into(), "at least 1", self.least >= 1),
-            ("most", self.most.into(), "`least` to 1,000,000", (self.least..=1_000_000).contains(&self.most)),
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
+        check_rules([
+            ("least", &self.least, "at least 1", self.least >= 1),
+            ("most", &self.most, "`least` to 1,000,000", (self.least..=1_000_000).contains(&self.most)),
             (
                 "initial",
-                self.initial.into(),
+                &self.initial,
                 "between `least` and `most`",
                 (self.least..=self.most).contains(&self.initial),
             ),
-            ("queue", self.queue.into(), "at most 1,000", self.queue <= 1_000),
-            ("smoothing", self.smoothing.into(), "above zero", self.smoothing > Rate::ZERO),
+            ("queue", &self.queue, "at most 1,000", self.queue <= 1_000),
+            ("smoothing", &self.smoothing, "above zero", self.smoothing > Rate::ZERO),
             (
                 "tolerance_percent",
-                self.tolerance_percent.into(),
+                &self.tolerance_percent,
                 "100 to 1,000",
                 (100..=1_000).contains(&self.tolerance_percent),
             ),
-            ("window", self.window.into(), "1 to 1,000,000", (1..=1_000_000).contains(&self.window)),
-            ("warm_up", self.warm_up.into(), "1 to `window`", (1..=self.window).contains(&self.warm_up)),
+            ("window", &self.window, "1 to 1,000,000", (1..=1_000_000).contains(&self.window)),
+            ("warm_up", &self.warm_up, "1 to `window`", (1..=self.window).contains(&self.warm_up)),
         ])
     }
 }
@@ -119,8 +119,8 @@ impl Gradient {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: GradientConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: GradientConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         Ok(Self { config, limit: config.initial.into(), mean: 0.0, count: 0 })
     }

@@ -6,7 +6,7 @@ use quorate_core::{Rng, Time};
 
 use super::{LimitLaw, LimitSample};
 use crate::clock::step::SKEW_TOLERANCE_NANOS;
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 use crate::rate::Rate;
 
 /// The gradient controller of Envoy's adaptive concurrency filter, for an
@@ -37,7 +37,7 @@ use crate::rate::Rate;
 /// assert_eq!((min_rtt.baseline().as_millis(), min_rtt.limit()), (10, 3));
 /// (5..15).for_each(|n| min_rtt.sample(&call(n))); // One window at the baseline latency.
 /// assert_eq!(min_rtt.limit(), 5);
-/// # Ok::<(), quorate_resilience::error::ConfigError>(())
+/// # Ok::<(), quorate_resilience::error::InvalidConfig>(())
 /// ```
 #[derive(Clone, Debug)]
 pub struct MinRtt {
@@ -95,32 +95,17 @@ impl MinRttConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
         let second = Duration::from_secs(1);
         let day = Duration::from_secs(24 * 3600);
         let windows = Duration::from_millis(1)..=Duration::from_secs(60);
-        ConfigError::first([
-            ("most", self.most.into(), "1 to 1,000,000", (1..=1_000_000).contains(&self.most)),
-            (
-                "probe_limit",
-                self.probe_limit.into(),
-                "1 to `most`",
-                (1..=self.most).contains(&self.probe_limit),
-            ),
-            (
-                "probe_calls",
-                self.probe_calls.into(),
-                "1 to 512",
-                (1..=RTTS_MAX as u32).contains(&self.probe_calls),
-            ),
-            (
-                "probe_every",
-                self.probe_every.into(),
-                "1 s to a day",
-                (second..=day).contains(&self.probe_every),
-            ),
-            ("window", self.window.into(), "1 ms to a minute", windows.contains(&self.window)),
+        check_rules([
+            ("most", &self.most, "1 to 1,000,000", (1..=1_000_000).contains(&self.most)),
+            ("probe_limit", &self.probe_limit, "1 to `most`", (1..=self.most).contains(&self.probe_limit)),
+            ("probe_calls", &self.probe_calls, "1 to 512", (1..=RTTS_MAX as u32).contains(&self.probe_calls)),
+            ("probe_every", &self.probe_every, "1 s to a day", (second..=day).contains(&self.probe_every)),
+            ("window", &self.window, "1 ms to a minute", windows.contains(&self.window)),
         ])
     }
 }
@@ -135,8 +120,8 @@ impl MinRtt {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: MinRttConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: MinRttConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         Ok(Self {
             config,

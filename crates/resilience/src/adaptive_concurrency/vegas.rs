@@ -3,7 +3,7 @@
 use quorate_core::Rng;
 
 use super::{LimitLaw, LimitSample};
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 
 /// TCP Vegas (Brakmo and Peterson, 1995) as adapted by Netflix's concurrency-limits, for an
 /// [`AdaptiveLimiter`](crate::adaptive_concurrency::AdaptiveLimiter).
@@ -33,7 +33,7 @@ use crate::error::ConfigError;
 /// assert_eq!(vegas.limit(), 26);
 /// vegas.sample(&call(20)); // Twice the baseline: an estimated queue of 13 calls.
 /// assert_eq!(vegas.limit(), 25);
-/// # Ok::<(), quorate_resilience::error::ConfigError>(())
+/// # Ok::<(), quorate_resilience::error::InvalidConfig>(())
 /// ```
 #[derive(Clone, Debug)]
 pub struct Vegas {
@@ -72,12 +72,12 @@ impl VegasConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
-        ConfigError::first([
-            ("most", self.most.into(), "1 to 1,000,000", (1..=1_000_000).contains(&self.most)),
-            ("initial", self.initial.into(), "1 to `most`", (1..=self.most).contains(&self.initial)),
-            ("probe", self.probe.into(), "at most 1,000,000", self.probe <= 1_000_000),
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
+        check_rules([
+            ("most", &self.most, "1 to 1,000,000", (1..=1_000_000).contains(&self.most)),
+            ("initial", &self.initial, "1 to `most`", (1..=self.most).contains(&self.initial)),
+            ("probe", &self.probe, "at most 1,000,000", self.probe <= 1_000_000),
         ])
     }
 }
@@ -87,8 +87,8 @@ impl Vegas {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: VegasConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: VegasConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         let rng = Rng::from_seed(crate::seed::or_own(config.seed));
         Ok(Self { config, limit: config.initial, base: 0, samples: 0, probe_after: 0, rng })

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::LIMIT_MAX;
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 
 /// Configuration for a [`Bulkhead`](crate::bulkhead::Bulkhead).
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -37,15 +37,15 @@ impl BulkheadConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
         let bad_weight = self.weights.iter().copied().find(|weight| !(1..=1_000_000).contains(weight));
-        ConfigError::first([
-            ("limit", self.limit.into(), "1 to 2^31 - 1", (1..=LIMIT_MAX).contains(&self.limit)),
-            ("queue", self.queue.into(), "at most 1,000,000", self.queue <= 1_000_000),
-            ("weights", self.weights.len().into(), "at most 1,024 values", self.weights.len() <= 1_024),
-            ("weights", bad_weight.unwrap_or(1).into(), "1 to 1,000,000 each", bad_weight.is_none()),
-            ("reclaim", self.reclaim.into(), "at most an hour", self.reclaim <= Duration::from_secs(3600)),
+        check_rules([
+            ("limit", &self.limit, "1 to 2^31 - 1", (1..=LIMIT_MAX).contains(&self.limit)),
+            ("queue", &self.queue, "at most 1,000,000", self.queue <= 1_000_000),
+            ("weights", &self.weights.len(), "at most 1,024 values", self.weights.len() <= 1_024),
+            ("weights", &bad_weight.unwrap_or(1), "1 to 1,000,000 each", bad_weight.is_none()),
+            ("reclaim", &self.reclaim, "at most an hour", self.reclaim <= Duration::from_secs(3600)),
         ])
     }
 }

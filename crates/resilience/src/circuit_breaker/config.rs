@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::state::PROBES_MAX;
 use super::window::Window;
 use crate::clock::nanos;
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 use crate::rate::Rate;
 
 /// Configuration for a circuit breaker ([`Breaker`](crate::Breaker)).
@@ -79,24 +79,19 @@ impl BreakerConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
         const DAY: Duration = Duration::from_secs(24 * 3600);
         let is_in_range = |duration: Duration| (Duration::from_millis(1)..=DAY).contains(&duration);
         self.window.check()?;
-        ConfigError::first([
-            ("failure_rate", self.failure_rate.into(), "above zero", self.failure_rate > Rate::ZERO),
-            ("slow_rate", self.slow_rate.into(), "above zero", self.slow_rate > Rate::ZERO),
-            ("minimum_calls", self.minimum_calls.into(), "at least 1", self.minimum_calls > 0),
-            ("probes", self.probes.into(), "1 to 255", (1..=PROBES_MAX).contains(&self.probes)),
-            ("open_for", self.open_for.into(), "1 ms to a day", is_in_range(self.open_for)),
-            (
-                "open_max",
-                self.open_max.into(),
-                "open_for to a day",
-                (self.open_for..=DAY).contains(&self.open_max),
-            ),
-            ("half_open_max", self.half_open_max.into(), "1 ms to a day", is_in_range(self.half_open_max)),
+        check_rules([
+            ("failure_rate", &self.failure_rate, "above zero", self.failure_rate > Rate::ZERO),
+            ("slow_rate", &self.slow_rate, "above zero", self.slow_rate > Rate::ZERO),
+            ("minimum_calls", &self.minimum_calls, "at least 1", self.minimum_calls > 0),
+            ("probes", &self.probes, "1 to 255", (1..=PROBES_MAX).contains(&self.probes)),
+            ("open_for", &self.open_for, "1 ms to a day", is_in_range(self.open_for)),
+            ("open_max", &self.open_max, "open_for to a day", (self.open_for..=DAY).contains(&self.open_max)),
+            ("half_open_max", &self.half_open_max, "1 ms to a day", is_in_range(self.half_open_max)),
         ])
     }
 

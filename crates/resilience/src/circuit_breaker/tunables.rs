@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::BreakerConfig;
 use super::window::Window;
 use crate::clock::nanos;
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 use crate::rate::Rate;
 use crate::sync::{AtomicU32, AtomicU64, Ordering};
 
@@ -47,21 +47,16 @@ impl Tunables {
         }
     }
 
-    pub(super) fn change(&self, config: &BreakerConfig) -> Result<(), ConfigError> {
+    pub(super) fn change(&self, config: &BreakerConfig) -> Result<(), InvalidConfig> {
         config.check()?;
-        ConfigError::first([
+        check_rules([
             (
                 "window",
-                config.window.into(),
+                &config.window,
                 "unchanged (create a new breaker to change it)",
                 config.window == self.window,
             ),
-            (
-                "seed",
-                config.seed.into(),
-                "unchanged (create a new breaker to change it)",
-                config.seed == self.seed,
-            ),
+            ("seed", &config.seed, "unchanged (create a new breaker to change it)", config.seed == self.seed),
         ])?;
         let set = |field: &AtomicU32, value| field.store(value, Ordering::Relaxed);
         let set_time = |field: &AtomicU64, value| field.store(nanos(value), Ordering::Relaxed);

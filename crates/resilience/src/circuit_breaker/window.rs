@@ -7,7 +7,7 @@ use quorate_core::Time;
 use super::count_window::{CALLS_MAX, CountWindow};
 use super::state::CallResult;
 use super::time_window::TimeWindow;
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 
 /// The sliding window of a circuit breaker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
@@ -27,24 +27,21 @@ pub enum Window {
 }
 
 impl Window {
-    pub(crate) fn check(self) -> Result<(), ConfigError> {
+    pub(crate) fn check(self) -> Result<(), InvalidConfig> {
         const DAY: Duration = Duration::from_secs(24 * 3600);
         // With shorter slices, slice numbers would wrap within days and revive stale counts.
         const SLICE_MIN: Duration = Duration::from_micros(100);
         let spans = Duration::from_millis(1)..=DAY;
         match self {
-            Self::Calls(calls) => ConfigError::first([(
-                "window",
-                calls.into(),
-                "1 to 32,767 calls",
-                (1..=CALLS_MAX).contains(&calls),
-            )]),
+            Self::Calls(calls) => {
+                check_rules([("window", &calls, "1 to 32,767 calls", (1..=CALLS_MAX).contains(&calls))])
+            }
             Self::Time { span, slices } => {
                 let slice = span / slices.max(1);
-                ConfigError::first([
-                    ("window", span.into(), "a span of 1 ms to a day", spans.contains(&span)),
-                    ("window", slices.into(), "1 to 1,024 slices", (1..=1_024).contains(&slices)),
-                    ("window", slice.into(), "slices of at least 100 us", slice >= SLICE_MIN),
+                check_rules([
+                    ("window", &span, "a span of 1 ms to a day", spans.contains(&span)),
+                    ("window", &slices, "1 to 1,024 slices", (1..=1_024).contains(&slices)),
+                    ("window", &slice, "slices of at least 100 us", slice >= SLICE_MIN),
                 ])
             }
         }

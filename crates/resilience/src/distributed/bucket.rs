@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_core::Time;
 
 use super::quotas::Quotas;
+use super::scale::Scale;
 use super::table::Table;
 use super::wire::hand_over::{Page, USAGES_MAX, Usage};
 use super::wire::{Ask, Grant};
@@ -74,42 +75,6 @@ impl Buckets {
         if let Some(bucket) = self.table.find_or_adopt(usage.key, is_unused) {
             bucket.full_at = bucket.full_at.max(full_at);
         }
-    }
-}
-
-/// Converts time to ticks of `1 / permits` nanoseconds, in which the interval between two permits is a whole
-/// number.
-#[derive(Clone, Copy)]
-pub(super) struct Scale(pub(super) Quota);
-
-impl Scale {
-    fn ticks_at(self, time: Time) -> u128 {
-        u128::from(time.as_nanos()) * u128::from(self.0.permits())
-    }
-
-    /// The ticks between two permits.
-    fn interval(self) -> u128 {
-        self.0.per().as_nanos()
-    }
-
-    /// Rounds up.
-    pub(super) fn time_per_permit(self) -> Duration {
-        self.duration_of(self.interval())
-    }
-
-    /// The ticks for as many permits as `ticks` are on the scale `from`.
-    fn convert(self, from: Self, ticks: u128) -> u128 {
-        ticks.saturating_mul(self.interval()) / from.interval()
-    }
-
-    /// Rounds up.
-    fn duration_of(self, ticks: u128) -> Duration {
-        let nanos = ticks.div_ceil(self.0.permits().into());
-        Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
-    }
-
-    fn burst(self) -> u128 {
-        self.interval() * u128::from(self.0.burst())
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_core::{Checkable, InvalidConfig};
 
-use crate::error::ConfigError;
+use crate::error::check_rules;
 use crate::rate_limit::Quota;
 
 /// The settings of a [`DistributedLimiter`](super::DistributedLimiter). A [`Quota`] converts to one with the
@@ -114,17 +114,12 @@ impl Checkable for Config {
     fn check(&self) -> Result<(), InvalidConfig> {
         let deadlines = Duration::from_millis(1)..=Duration::from_secs(10);
         let batch_max = self.batch_max.unwrap_or(0);
-        Ok(ConfigError::first([
-            ("deadline", self.deadline.into(), "1 ms to 10 s", deadlines.contains(&self.deadline)),
-            ("keys", self.keys.into(), "1 to 2^28", (1..=1 << 28).contains(&self.keys)),
-            (
-                "keys",
-                self.keys.into(),
-                "at least the number of key quotas",
-                self.keys >= self.key_quotas.len(),
-            ),
-            ("batch_max", batch_max.into(), "0 to 2^24", batch_max <= BATCH_MAX),
-        ])?)
+        check_rules([
+            ("deadline", &self.deadline, "1 ms to 10 s", deadlines.contains(&self.deadline)),
+            ("keys", &self.keys, "1 to 2^28", (1..=1 << 28).contains(&self.keys)),
+            ("keys", &self.keys, "at least the number of key quotas", self.keys >= self.key_quotas.len()),
+            ("batch_max", &batch_max, "0 to 2^24", batch_max <= BATCH_MAX),
+        ])
     }
 }
 

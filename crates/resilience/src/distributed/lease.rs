@@ -6,8 +6,9 @@ use std::time::Duration;
 use quorate_core::Time;
 use tokio::sync::oneshot;
 
-use super::bucket::{Bucket, Scale};
+use super::bucket::Bucket;
 use super::config::{LEASE_TIME, RETRY_INTERVAL};
+use super::scale::Scale;
 use super::wire::{Ask, Grant};
 use crate::error::{Rejected, RejectedBy};
 

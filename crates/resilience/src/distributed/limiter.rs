@@ -1,18 +1,15 @@
-//! The public limiter, which adds a lock, a clock and a deadline to a [`State`].
+//! The public limiter, which adds a lock, a clock and a deadline to a [`State`](super::state::State).
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
-use quorate_core::{NodeId, Time};
-use tokio::sync::futures::Notified;
-use tokio::sync::{Notify, mpsc};
+use quorate_core::NodeId;
 
+use super::Limiters;
 use super::lease::Decision;
-use super::members::Members;
-use super::state::{Check, Job, State, Waiter};
-use super::{Config, Limiters};
-use crate::clock::{Clock, TokioClock};
-use crate::error::{ConfigError, Rejected};
+use super::shared::Limiter;
+use super::state::{Check, Waiter};
+use crate::error::{InvalidConfig, Rejected};
 use crate::rate_limit::{LimiterKey, Quota};
 
 /// A per-key rate limiter whose quota holds for all nodes together. [`Limiters::limiter`] creates it.
@@ -47,8 +44,8 @@ impl DistributedLimiter {
     /// Takes one permit for `key`. For a single limit, use one key such as `""`.
     ///
     /// If this node has no permit and does not know that the quota is used up, it asks the key's owner and
-    /// waits at most [`Config::deadline`]. After that, without a majority, or once its [`Limiters`] has
-    /// stopped, it decides from its own share of the quota.
+    /// waits at most [`Config::deadline`](super::Config::deadline). After that, without a majority, or once
+    /// its [`Limiters`] has stopped, it decides from its own share of the quota.
     ///
     /// ```
     /// use quorate_resilience::distributed::DistributedLimiter;
@@ -64,7 +61,7 @@ impl DistributedLimiter {
     /// - [`RejectedBy::RateLimited`](crate::error::RejectedBy::RateLimited) with the time until this node expects a
     ///   permit.
     /// - [`RejectedBy::TooManyKeys`](crate::error::RejectedBy::TooManyKeys) if the key is new, and this node or the
-    ///   key's owner already tracks [`Config::keys`] keys.
+    ///   key's owner already tracks [`Config::keys`](super::Config::keys) keys.
     /// - [`RejectedBy::QueueFull`](crate::error::RejectedBy::QueueFull) if 65,536 checks of this key already wait.
     ///
     /// # Cancel safety
@@ -82,26 +79,27 @@ impl DistributedLimiter {
     /// changes that quota.
     ///
     /// Call it on each member, because the quota that the key's owner knows applies. Nothing is stored or sent,
-    /// so give a new limiter the current quotas with [`Config::with_key_quota`].
+    /// so give a new limiter the current quotas with
+    /// [`Config::with_key_quota`](super::Config::with_key_quota).
     ///
     /// The key keeps its number of used permits, up to the new burst. So a larger burst is available at once.
     /// Setting the same quota again changes nothing.
     ///
     /// ```
     /// use quorate_resilience::distributed::DistributedLimiter;
-    /// use quorate_resilience::error::ConfigError;
+    /// use quorate_resilience::error::InvalidConfig;
     /// use quorate_resilience::rate_limit::Quota;
     ///
-    /// fn upgrade(limiter: &DistributedLimiter, tenant: &str) -> Result<(), ConfigError> {
+    /// fn upgrade(limiter: &DistributedLimiter, tenant: &str) -> Result<(), InvalidConfig> {
     ///     limiter.set_key_quota(tenant, Quota::per_second(1_000, 2_000)?)
     /// }
     /// ```
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if [`Config::keys`] keys already have their own quota.
+    /// [`InvalidConfig`] if [`Config::keys`](super::Config::keys) keys already have their own quota.
     #[doc(alias("plan", "tier", "override"))]
-    pub fn set_key_quota<K: LimiterKey + ?Sized>(&self, key: &K, quota: Quota) -> Result<(), ConfigError> {
+    pub fn set_key_quota<K: LimiterKey + ?Sized>(&self, key: &K, quota: Quota) -> Result<(), InvalidConfig> {
         let key = key.hash(self.seed());
         self.limiter.with_state(|state, now| {
             state.owner.quotas().require_room_for(key, quota)?;
@@ -122,7 +120,7 @@ impl DistributedLimiter {
     }
 
     /// Returns the most permits that this node leases in advance for one key, with the current members. For a key
-    /// with its own quota, [`Config::batch_max`] follows that quota.
+    /// with its own quota, [`Config::batch_max`](super::Config::batch_max) follows that quota.
     pub fn batch_max(&self) -> u32 {
         self.limiter.lock().batch_max()
     }
@@ -184,119 +182,5 @@ impl DistributedLimiter {
 impl fmt::Debug for DistributedLimiter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "DistributedLimiter({:?}, {})", self.limiter.name, self.quota())
-    }
-}
-
-/// The part of a limiter that its checks, its requests and the transport's handler share.
-pub(super) struct Limiter {
-    pub(super) name: String,
-    /// The hash of the name.
-    pub(super) id: u64,
-    pub(super) config: Config,
-    clock: TokioClock,
-    state: Mutex<State>,
-    changes: Notify,
-    /// Holds at most two calls for each limiter and peer.
-    calls: mpsc::UnboundedSender<Call>,
-    /// Wrapped, so that the feature does not change the limiter's auto traits.
-    #[cfg(feature = "metrics")]
-    rejections: std::panic::AssertUnwindSafe<metrics::Counter>,
-}
-
-/// A limiter's job for the task.
-pub(super) struct Call {
-    pub(super) limiter: Arc<Limiter>,
-    pub(super) job: Job,
-}
-
-impl Limiter {
-    /// Creates a limiter, which begins to fetch its buckets.
-    pub(super) fn start(
-        name: &str,
-        id: u64,
-        config: Config,
-        members: Arc<Members>,
-        calls: mpsc::UnboundedSender<Call>,
-    ) -> Arc<Self> {
-        let mut state = State::new(config.clone(), members);
-        for (key, quota) in &config.key_quotas {
-            state.set_quota(Time::ZERO, LimiterKey::hash(&key[..], id), *quota);
-        }
-        let state = Mutex::new(state);
-        let clock = TokioClock::at(Time::ZERO);
-        let limiter = Arc::new(Self {
-            name: name.to_owned(),
-            id,
-            config,
-            clock,
-            state,
-            changes: Notify::new(),
-            calls,
-            #[cfg(feature = "metrics")]
-            rejections: std::panic::AssertUnwindSafe(
-                metrics::counter!("quorate_resilience_limiter_rejections_total", "limiter" => name.to_owned()),
-            ),
-        });
-        limiter.change(|_, _| ());
-        limiter
-    }
-
-    /// Runs `work` on the state, and starts the jobs that result.
-    pub(super) fn with_state<T>(self: &Arc<Self>, work: impl FnOnce(&mut State, Time) -> T) -> T {
-        let mut state = self.lock();
-        // The time is read under the lock, so that the state never sees it go back.
-        let result = work(&mut state, self.now());
-        let jobs = state.take_jobs();
-        drop(state);
-        for job in jobs {
-            // It fails only if the task has ended, which releases all waiting checks.
-            let _ = self.calls.send(Call { limiter: Arc::clone(self), job });
-        }
-        result
-    }
-
-    /// Like [`with_state`](Self::with_state), for `work` that may change the peers or this node's phase.
-    pub(super) fn change<T>(self: &Arc<Self>, work: impl FnOnce(&mut State, Time) -> T) -> T {
-        let result = self.with_state(|state, now| {
-            let result = work(state, now);
-            state.reroute(now);
-            result
-        });
-        self.changes.notify_waiters();
-        result
-    }
-
-    /// Completes at the first [`change`](Self::change) after this call.
-    pub(super) fn changed(&self) -> Notified<'_> {
-        self.changes.notified()
-    }
-
-    pub(super) async fn wait_until(&self, condition: impl Fn(&State) -> bool) {
-        loop {
-            let changed = self.changed();
-            if condition(&self.lock()) {
-                return;
-            }
-            changed.await;
-        }
-    }
-
-    /// Waits until this node has confirmed its majority, or no longer serves.
-    pub(super) async fn wait_for_majority(self: &Arc<Self>) {
-        loop {
-            let changed = self.changed();
-            if !self.with_state(State::awaits_majority) {
-                return;
-            }
-            changed.await;
-        }
-    }
-
-    pub(super) fn now(&self) -> Time {
-        self.clock.now()
-    }
-
-    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 use quorate_core::{InvalidConfig, NodeId};
 use quorate_driver::handle::{Events, Handle, Observer, Publisher, Stop, Task, Unhealthy, Watch};
 use quorate_transport::Transport;
@@ -12,7 +13,6 @@ use tokio::sync::mpsc;
 
 use super::members::Members;
 use super::registry::Registry;
-use super::state::State;
 use super::task::Worker;
 use super::{Config, DistributedLimiter, Event, StartError, Status};
 
@@ -129,10 +129,12 @@ impl Limiters {
     /// Await it after creating the limiters and before serving requests. An earlier check that reaches its
     /// deadline uses this node's share. It takes a round trip, two more for each 2,048 keys of a member, and
     /// a second more if a member is silent. It also returns after a stop, and is cancel safe.
+    ///
+    /// It also asks the unavailable members again, in case a partition has ended, and waits at most one
+    /// [`deadline`](Config::deadline) for that. A member that has not answered by then stays unavailable until a
+    /// later probe.
     pub async fn ready(&self) {
-        for limiter in self.0.registry.limiters() {
-            limiter.wait_until(State::is_settled).await;
-        }
+        join_all(self.0.registry.limiters().iter().map(|limiter| limiter.ready())).await;
     }
 }
 

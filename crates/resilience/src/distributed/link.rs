@@ -8,10 +8,10 @@ use quorate_transport::{CallError, Lane, Message, StatusCode, Transport};
 use tokio::time::timeout;
 
 use super::config::HAND_OVER_TIME;
-use super::limiter::{Call, Limiter};
 use super::owner::{Failure, Reply};
 use super::peers::{Phase, Step};
 use super::registry::Registry;
+use super::shared::{Call, Limiter};
 use super::state::Job;
 use super::wire::hand_over::{self, Action, Readiness, Usage};
 use super::wire::{Request, Response};
@@ -63,7 +63,13 @@ impl Link {
             match step {
                 Step::Send(action) => {
                     let request = hand_over::Request { quota: limiter.config.quota, action };
-                    let reply = self.send(limiter, node, &request).await;
+                    let outdated =
+                        limiter.wait_until(|state| state.owner.peers.is_outdated(node, sent.notices));
+                    let reply = tokio::select! {
+                        biased;
+                        reply = self.send(limiter, node, &request) => reply,
+                        () = outdated, if matches!(request.action, Action::Probe | Action::Ping) => continue,
+                    };
                     let finding = limiter
                         .change(|state, now| state.owner.complete(now, node, &request.action, sent, reply));
                     self.registry.report(&limiter.name, node, finding);

@@ -49,7 +49,7 @@ impl Failure {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Sent {
     pub(super) at: Time,
-    notices: u64,
+    pub(super) notices: u64,
 }
 
 /// What an exchange has found out about a peer.

@@ -53,7 +53,8 @@ pub(super) struct Peer {
     /// Its quota, once it has named one.
     pub(super) quota: Option<Quota>,
     liveness: Liveness,
-    /// Counts its notices of a start or stop. They are newer than the result of a request that was in flight.
+    /// Counts its notices of a start or stop, and the rechecks. Each outdates the result of a request that was
+    /// in flight.
     notices: u64,
     /// The passes over its buckets that are due: the current one, and at most one more.
     fetches: u8,
@@ -80,6 +81,8 @@ enum Liveness {
     New,
     /// Skipped, and probed at this time.
     Down(Time),
+    /// Skipped, with a probe due or in flight that `ready` has asked for.
+    Rechecked,
 }
 
 /// What a peer's task does next.
@@ -196,9 +199,29 @@ impl Peers {
         let is_settled = |peer: &Peer| match peer.liveness {
             Liveness::Up => peer.awaited_fetches == 0,
             Liveness::New => false,
-            Liveness::Down(_) => true,
+            Liveness::Down(_) | Liveness::Rechecked => true,
         };
         !matches!(self.phase, Phase::Starting { .. }) && self.peers.values().all(is_settled)
+    }
+
+    /// Probes the members that are down at once. A probe in flight may have been lost in a partition that has
+    /// since ended.
+    pub(super) fn recheck(&mut self) {
+        for (node, peer) in &mut self.peers {
+            if matches!(peer.liveness, Liveness::Down(_)) && self.members.contains(*node) {
+                peer.notices += 1;
+                peer.liveness = Liveness::Rechecked;
+            }
+        }
+    }
+
+    pub(super) fn is_rechecking(&self) -> bool {
+        self.peers.values().any(|peer| peer.liveness == Liveness::Rechecked)
+    }
+
+    /// Whether the result of a request no longer counts, given the peer's count of notices at its sending.
+    pub(super) fn is_outdated(&self, node: NodeId, notices: u64) -> bool {
+        self.peers.get(&node).is_none_or(|peer| peer.notices != notices)
     }
 
     /// Pings the members whose answers the majority needs soon. Returns whether that is new work.

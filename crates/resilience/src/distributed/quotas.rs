@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::bucket::Scale;
-use crate::error::ConfigError;
+use super::scale::Scale;
+use crate::error::InvalidConfig;
 use crate::rate_limit::{Quota, require_room};
 
 pub(super) struct Quotas {
@@ -30,7 +30,7 @@ impl Quotas {
         Scale(self.default)
     }
 
-    pub(super) fn require_room_for(&self, key: u64, quota: Quota) -> Result<(), ConfigError> {
+    pub(super) fn require_room_for(&self, key: u64, quota: Quota) -> Result<(), InvalidConfig> {
         if quota == self.default || self.own.contains_key(&key) {
             return Ok(());
         }

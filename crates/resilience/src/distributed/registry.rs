@@ -8,9 +8,9 @@ use quorate_driver::handle::Publisher;
 use tokio::sync::mpsc;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::limiter::{Call, Limiter};
 use super::members::Members;
 use super::owner::Finding;
+use super::shared::{Call, Limiter};
 use super::{Config, Event, Problem, Status};
 
 /// Its lock is taken before a limiter's, and never after.

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use quorate_core::{NodeId, Time};
 use tokio::sync::oneshot;
 
-use super::bucket::Scale;
 use super::config::RETRY_INTERVAL;
 use super::lease::{Decision, Lease, Terms, too_many_keys};
 use super::members::Members;
 use super::owner::{Failure, Finding, Owner, Sent};
 use super::peers::Phase;
 use super::quotas::Quotas;
+use super::scale::Scale;
 use super::table::Table;
 use super::wire::hand_over::Readiness;
 use super::wire::{ASKS_MAX, Ask, Request, Response};
@@ -94,6 +94,10 @@ impl State {
 
     pub(super) fn is_settled(&self) -> bool {
         self.is_stopped || self.owner.peers.is_settled()
+    }
+
+    pub(super) fn has_rechecked(&self) -> bool {
+        self.is_stopped || !self.owner.peers.is_rechecking()
     }
 
     pub(super) fn take_jobs(&mut self) -> Vec<Job> {

@@ -13,11 +13,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::PROTOCOL;
-use super::limiter::Call;
 use super::link::Link;
 use super::owner::Finding;
 use super::peers::Phase;
 use super::registry::Registry;
+use super::shared::Call;
 use super::state::State;
 use super::wire::hand_over::{self, Action, Readiness};
 use super::wire::{Request, Response};

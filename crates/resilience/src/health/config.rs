@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 use crate::rate::Rate;
 
 /// Configuration for [`Health`](crate::health::Health) and [`SharedHealth`](crate::health::SharedHealth).
@@ -108,58 +108,38 @@ impl HealthConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
         let least = Duration::from_millis(1);
         let hour = Duration::from_secs(3600);
         let day = Duration::from_secs(24 * 3600);
         let checks = self.checks.unwrap_or_default();
         let outliers = &self.outliers;
-        ConfigError::first([
-            ("checks.every", checks.every.into(), "1 ms to an hour", (least..=hour).contains(&checks.every)),
-            (
-                "checks.timeout",
-                checks.timeout.into(),
-                "1 ms to an hour",
-                (least..=hour).contains(&checks.timeout),
-            ),
-            ("checks.rise", checks.rise.into(), "1 to 1,000", (1..=1_000).contains(&checks.rise)),
-            ("checks.fall", checks.fall.into(), "1 to 1,000", (1..=1_000).contains(&checks.fall)),
+        check_rules([
+            ("checks.every", &checks.every, "1 ms to an hour", (least..=hour).contains(&checks.every)),
+            ("checks.timeout", &checks.timeout, "1 ms to an hour", (least..=hour).contains(&checks.timeout)),
+            ("checks.rise", &checks.rise, "1 to 1,000", (1..=1_000).contains(&checks.rise)),
+            ("checks.fall", &checks.fall, "1 to 1,000", (1..=1_000).contains(&checks.fall)),
             (
                 "outliers.consecutive",
-                outliers.consecutive.into(),
+                &outliers.consecutive,
                 "at most 1,000,000",
                 outliers.consecutive <= 1_000_000,
             ),
-            (
-                "outliers.every",
-                outliers.every.into(),
-                "1 ms to an hour",
-                (least..=hour).contains(&outliers.every),
-            ),
-            (
-                "outliers.deviations",
-                outliers.deviations.into(),
-                "at most 10,000",
-                outliers.deviations <= 10_000,
-            ),
-            (
-                "outliers.minimum_calls",
-                outliers.minimum_calls.into(),
-                "at least 1",
-                outliers.minimum_calls > 0,
-            ),
-            ("outliers.eject_max", outliers.eject_max.into(), "at most a day", outliers.eject_max <= day),
+            ("outliers.every", &outliers.every, "1 ms to an hour", (least..=hour).contains(&outliers.every)),
+            ("outliers.deviations", &outliers.deviations, "at most 10,000", outliers.deviations <= 10_000),
+            ("outliers.minimum_calls", &outliers.minimum_calls, "at least 1", outliers.minimum_calls > 0),
+            ("outliers.eject_max", &outliers.eject_max, "at most a day", outliers.eject_max <= day),
             (
                 "outliers.eject_for",
-                outliers.eject_for.into(),
+                &outliers.eject_for,
                 "1 ms to `outliers.eject_max`",
                 (least..=outliers.eject_max).contains(&outliers.eject_for),
             ),
-            ("slow_start", self.slow_start.into(), "at most an hour", self.slow_start <= hour),
+            ("slow_start", &self.slow_start, "at most an hour", self.slow_start <= hour),
             (
                 "endpoints_max",
-                self.endpoints_max.into(),
+                &self.endpoints_max,
                 "1 to 100,000",
                 (1..=100_000).contains(&self.endpoints_max),
             ),
@@ -169,14 +149,14 @@ impl HealthConfig {
 
 impl CheckConfig {
     /// Applies the rules of [`HealthConfig::check`], which names the fields `checks.*`.
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
+    pub(crate) fn validate(&self) -> Result<(), InvalidConfig> {
         HealthConfig { checks: Some(*self), ..HealthConfig::default() }.check()
     }
 }
 
 impl OutlierConfig {
     /// Applies the rules of [`HealthConfig::check`], which names the fields `outliers.*`.
-    pub(crate) fn validate(&self) -> Result<(), ConfigError> {
+    pub(crate) fn validate(&self) -> Result<(), InvalidConfig> {
         HealthConfig { outliers: *self, ..HealthConfig::default() }.check()
     }
 }

@@ -11,7 +11,7 @@ use quorate_core::{Liveness, NodeId, Time};
 use super::running_checks::RunningChecks;
 use super::{Health, HealthConfig, HealthQuestion, HealthView, Readiness, ReadinessPublisher};
 use crate::clock::Timer;
-use crate::error::ConfigError;
+use crate::error::InvalidConfig;
 use crate::health::readiness;
 use crate::sync::{Mutex, hold};
 
@@ -72,8 +72,8 @@ impl<C: Timer> SharedHealth<C> {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: HealthConfig, clock: C) -> Result<(Self, HealthDriver<C>), ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: HealthConfig, clock: C) -> Result<(Self, HealthDriver<C>), InvalidConfig> {
         let (publisher, views) = readiness(HealthView::default());
         let state = State { health: Health::new(config)?, driver: None, is_closed: false };
         let shared = Arc::new(Shared { clock, state: Mutex::new(state) });

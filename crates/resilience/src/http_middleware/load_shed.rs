@@ -15,7 +15,7 @@ use super::refusal::{Protocol, Refusal};
 use super::until_body_ends::KeepsPasses;
 use crate::bulkhead::{Bulkhead, BulkheadConfig};
 use crate::clock::TokioClock;
-use crate::error::ConfigError;
+use crate::error::InvalidConfig;
 use crate::middleware::{OnceLayer, OnceService, PipelineLayer};
 use crate::pipeline::kept::KeptPasses;
 use crate::pipeline::{CallError, CallErrorKind, Pipeline, StageError, Stages};
@@ -35,8 +35,8 @@ impl LoadShedLayer {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] unless `limit` is 1 to 2^31 - 1.
-    pub fn new(limit: u32) -> Result<Self, ConfigError> {
+    /// [`InvalidConfig`] unless `limit` is 1 to 2^31 - 1.
+    pub fn new(limit: u32) -> Result<Self, InvalidConfig> {
         let bulkhead = Bulkhead::new(BulkheadConfig { limit, queue: 0, ..BulkheadConfig::default() })?;
         Ok(Self::with_stages(Stages::new().bulkhead(Arc::new(bulkhead)))
             .expect("one bulkhead is a valid pipeline"))

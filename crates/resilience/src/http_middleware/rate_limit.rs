@@ -21,7 +21,7 @@ use super::quota_headers::{Policy, QuotaHeaders};
 use super::refusal::{Protocol, Refusal};
 use super::{InvalidNetwork, TrustedProxies};
 use crate::clock::{Clock, TokioClock};
-use crate::error::ConfigError;
+use crate::error::InvalidConfig;
 use crate::rate_limit::{IpPrefix, KeyedLimiter, KeysFull, LimiterKey, Quota};
 use crate::seed;
 
@@ -137,8 +137,8 @@ impl RateLimitLayer {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] unless `keys` is 1 to 2^28.
-    pub fn with_capacity(self, keys: usize) -> Result<Self, ConfigError> {
+    /// [`InvalidConfig`] unless `keys` is 1 to 2^28.
+    pub fn with_capacity(self, keys: usize) -> Result<Self, InvalidConfig> {
         let limiter = limiter(self.0.limiter.quota(), keys)?;
         Ok(self.change(|limits| limits.limiter = limiter))
     }
@@ -216,9 +216,9 @@ impl RateLimitLayer {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if as many clients have their own quota as the layer's [capacity](Self::with_capacity).
+    /// [`InvalidConfig`] if as many clients have their own quota as the layer's [capacity](Self::with_capacity).
     #[doc(alias("plan", "tier", "override"))]
-    pub fn set_key_quota<K: LimiterKey + ?Sized>(&self, key: &K, quota: Quota) -> Result<(), ConfigError> {
+    pub fn set_key_quota<K: LimiterKey + ?Sized>(&self, key: &K, quota: Quota) -> Result<(), InvalidConfig> {
         #[cfg(feature = "distributed")]
         if let Some(distributed) = self.0.distributed.get() {
             distributed.set_key_quota(key, quota)?;
@@ -404,7 +404,7 @@ impl<F: Future<Output = Result<Response<B>, E>>, B: Default, E> Future for RateL
     }
 }
 
-fn limiter(quota: Quota, keys: usize) -> Result<Arc<KeyedLimiter>, ConfigError> {
+fn limiter(quota: Quota, keys: usize) -> Result<Arc<KeyedLimiter>, InvalidConfig> {
     Ok(Arc::new(KeyedLimiter::new(quota, keys, seed::or_own(None))?.when_full(KeysFull::ShareOne)))
 }
 

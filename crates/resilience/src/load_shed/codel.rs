@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_core::Time;
 
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 
 /// CoDel (controlled delay; Nichols and Jacobson, 2012; RFC 8289): decides when to drop from a queue with
 /// persistent delay.
@@ -61,12 +61,12 @@ impl CodelConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
         let targets = Duration::from_micros(1)..=self.interval;
-        ConfigError::first([
-            ("interval", self.interval.into(), "at most an hour", self.interval <= Duration::from_secs(3600)),
-            ("target", self.target.into(), "1 us to `interval`", targets.contains(&self.target)),
+        check_rules([
+            ("interval", &self.interval, "at most an hour", self.interval <= Duration::from_secs(3600)),
+            ("target", &self.target, "1 us to `interval`", targets.contains(&self.target)),
         ])
     }
 }
@@ -76,8 +76,8 @@ impl Codel {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: CodelConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: CodelConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         Ok(Self {
             config,

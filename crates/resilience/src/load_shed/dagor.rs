@@ -7,7 +7,7 @@ use quorate_core::Time;
 
 use crate::clock;
 use crate::clock::step::SKEW_TOLERANCE_NANOS;
-use crate::error::{ConfigError, Rejected, RejectedBy};
+use crate::error::{InvalidConfig, Rejected, RejectedBy, check_rules};
 use crate::sync::{AtomicU64, Ordering, try_hold};
 
 /// Priority-based load shedding by queueing delay: WeChat's DAGOR (Zhou et al., 2018, sections 4.1 and 4.2).
@@ -90,26 +90,26 @@ impl DagorConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
         let hour = Duration::from_secs(3600);
         let queue_times = Duration::from_micros(1)..=hour;
-        ConfigError::first([
-            ("queue_time", self.queue_time.into(), "1 us to an hour", queue_times.contains(&self.queue_time)),
+        check_rules([
+            ("queue_time", &self.queue_time, "1 us to an hour", queue_times.contains(&self.queue_time)),
             (
                 "window",
-                self.window.into(),
+                &self.window,
                 "1 ms to an hour",
                 (Duration::from_millis(1)..=hour).contains(&self.window),
             ),
             (
                 "window_calls",
-                self.window_calls.into(),
+                &self.window_calls,
                 "1 to 1,000,000,000",
                 (1..=1_000_000_000).contains(&self.window_calls),
             ),
-            ("less_percent", self.less_percent.into(), "1 to 100", (1..=100).contains(&self.less_percent)),
-            ("more_percent", self.more_percent.into(), "1 to 100", (1..=100).contains(&self.more_percent)),
+            ("less_percent", &self.less_percent, "1 to 100", (1..=100).contains(&self.less_percent)),
+            ("more_percent", &self.more_percent, "1 to 100", (1..=100).contains(&self.more_percent)),
         ])
     }
 }
@@ -125,8 +125,8 @@ impl Dagor {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: DagorConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: DagorConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         Ok(Self {
             config,

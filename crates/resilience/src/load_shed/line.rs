@@ -8,7 +8,7 @@ use quorate_core::Time;
 
 use super::{Popped, ShedQueue, ShedQueueConfig};
 use crate::caller::Caller;
-use crate::error::{ConfigError, Rejected, RejectedBy};
+use crate::error::{InvalidConfig, Rejected, RejectedBy, check_rules};
 use crate::pipeline::{Ended, Gate, Pass, Turn};
 use crate::quantile::Quantile;
 use crate::rate::Rate;
@@ -66,9 +66,9 @@ impl LoadShedder {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(at_once: u32, config: ShedQueueConfig) -> Result<Self, ConfigError> {
-        ConfigError::first([("at_once", at_once.into(), "at least 1", at_once > 0)])?;
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(at_once: u32, config: ShedQueueConfig) -> Result<Self, InvalidConfig> {
+        check_rules([("at_once", &at_once, "at least 1", at_once > 0)])?;
         let queue = ShedQueue::new(config)?;
         let service_time = Quantile::new(Rate::percent(50), Duration::from_secs(30))?;
         let shared = Shared {

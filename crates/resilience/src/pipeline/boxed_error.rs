@@ -61,10 +61,10 @@ impl Deref for BoxCallError {
 
 impl fmt::Display for BoxCallError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let CallErrorKind::Failed(error) = self.0.kind() else { return self.0.fmt(f) };
-        f.write_str("the call failed")?;
-        self.0.write_attempts(f)?;
-        if f.alternate() { write!(f, ": {error:#}") } else { Ok(()) }
+        match self.0.kind() {
+            CallErrorKind::Failed(error) => self.0.write_failure(error, f),
+            _ => self.0.fmt(f),
+        }
     }
 }
 

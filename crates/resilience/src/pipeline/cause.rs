@@ -23,15 +23,28 @@ impl<E> LastFailure<E> {
     }
 }
 
+impl<E: 'static> LastFailure<E> {
+    /// Whether [`causes`](Self::causes) begins with the operation's error itself.
+    pub(super) fn is_own_cause(&self) -> bool {
+        self.boxed().is_some_and(|boxed| boxed.source().is_none())
+    }
+
+    fn boxed(&self) -> Option<&(dyn Error + 'static)> {
+        let error: &dyn Any = self.error()?;
+        match error.downcast_ref::<Box<dyn Error + Send + Sync>>() {
+            Some(boxed) => Some(&**boxed),
+            None => Some(&**error.downcast_ref::<Box<dyn Error>>()?),
+        }
+    }
+}
+
 impl<E: fmt::Debug + fmt::Display + 'static> LastFailure<E> {
     pub(super) fn causes(&self) -> Option<&(dyn Error + 'static)> {
         let error: &dyn Any = self.error()?;
         // A boxed error is its own root cause if it has no other. Skipping it would leave nothing to
         // downcast.
-        if let Some(boxed) = error.downcast_ref::<Box<dyn Error + Send + Sync>>() {
-            boxed.source().or(Some(&**boxed))
-        } else if let Some(boxed) = error.downcast_ref::<Box<dyn Error>>() {
-            boxed.source().or(Some(&**boxed))
+        if let Some(boxed) = self.boxed() {
+            boxed.source().or(Some(boxed))
         } else if let Some(error) = error.downcast_ref::<std::io::Error>() {
             error.source()
         } else {

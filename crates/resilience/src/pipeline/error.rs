@@ -263,9 +263,10 @@ impl<T, E> Judge<T, CallError<E>> for ByCallError {
     }
 }
 
-impl<E: fmt::Display> fmt::Display for CallError<E> {
+impl<E: fmt::Display + 'static> fmt::Display for CallError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.last.kind {
+            CallErrorKind::Failed(error) if self.last.is_own_cause() => return self.write_failure(error, f),
             CallErrorKind::Rejected { stage, .. } => write!(f, "call rejected by {stage}")?,
             CallErrorKind::TimedOut { after } => {
                 write!(f, "timed out after {after:?}; the call may have taken effect")?
@@ -284,8 +285,15 @@ impl<E: fmt::Display> fmt::Display for CallError<E> {
 }
 
 impl<E: fmt::Display> CallError<E> {
+    /// Writes the text for an operation's error that is the source. Only `{:#}` includes that error.
+    pub(super) fn write_failure(&self, error: &E, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the call failed")?;
+        self.write_attempts(f)?;
+        if f.alternate() { write!(f, ": {error:#}") } else { Ok(()) }
+    }
+
     /// Writes what happened before the last attempt, and why no other followed.
-    pub(super) fn write_attempts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_attempts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(earlier) = &self.last.earlier {
             write!(f, "; earlier error: {earlier}")?;
         }
@@ -324,8 +332,8 @@ impl<E: fmt::Debug> fmt::Debug for CallError<E> {
 /// | failed with a `std::io::Error` | that error's source |
 /// | failed with another type | its causes as text, from its `{:#}` form (anyhow) or its `Debug` form (hyper, thiserror) |
 ///
-/// A boxed error without a source is thus both in the text and the source, so that it can be downcast. A
-/// `BoxCallError` has it only as the source.
+/// A boxed error without a source is thus the source, so that it can be downcast. The text then leaves it out,
+/// and `{error:#}` includes it.
 ///
 /// The last row follows from `E` not having to implement `Error`. Convert to a
 /// [`BoxCallError`](crate::pipeline::BoxCallError) to downcast any operation's error and all its causes.

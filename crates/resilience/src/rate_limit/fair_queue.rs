@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::error::{ConfigError, Rejected, RejectedBy};
+use crate::error::{InvalidConfig, Rejected, RejectedBy, check_rules};
 use crate::heap::Heap;
 use crate::lists::{List, Lists};
 
@@ -84,17 +84,17 @@ impl FairQueueConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
-        ConfigError::first([
-            ("tenants", self.tenants.into(), "1 to 1,000,000", (1..=1_000_000).contains(&self.tenants)),
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
+        check_rules([
+            ("tenants", &self.tenants, "1 to 1,000,000", (1..=1_000_000).contains(&self.tenants)),
             (
                 "entries_per_tenant",
-                self.entries_per_tenant.into(),
+                &self.entries_per_tenant,
                 "1 to 1,000,000",
                 (1..=1_000_000).contains(&self.entries_per_tenant),
             ),
-            ("entries", self.entries.into(), "1 to 10,000,000", (1..=10_000_000).contains(&self.entries)),
+            ("entries", &self.entries, "1 to 10,000,000", (1..=10_000_000).contains(&self.entries)),
         ])
     }
 }
@@ -115,8 +115,8 @@ impl<T> FairQueue<T> {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub(crate) fn new(config: FairQueueConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub(crate) fn new(config: FairQueueConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         Ok(Self {
             config,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{OnceLock, PoisonError, RwLock};
 
 use super::RateLimiter;
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 use crate::sync::CachePadded;
 
 /// A bounded map from key hashes to limiters. Until the first is added, a lookup is one load.
@@ -39,7 +39,7 @@ impl KeyQuotas {
         &self,
         hash: u64,
         replace: impl FnOnce(Option<&RateLimiter>) -> RateLimiter,
-    ) -> Result<(), ConfigError> {
+    ) -> Result<(), InvalidConfig> {
         let shards = self.shards.get_or_init(|| (0..SHARDS).map(|_| CachePadded::default()).collect());
         let mut shard = shards[index_of(hash)].write().unwrap_or_else(PoisonError::into_inner);
         if !shard.contains_key(&hash) {
@@ -65,13 +65,8 @@ impl KeyQuotas {
 }
 
 /// Checks that a limiter for `keys` keys, of which `count` have their own quota, has room for another.
-pub(crate) fn require_room(count: usize, keys: usize) -> Result<(), ConfigError> {
-    ConfigError::first([(
-        "keys",
-        keys.into(),
-        "at least the number of keys with their own quota",
-        count < keys,
-    )])
+pub(crate) fn require_room(count: usize, keys: usize) -> Result<(), InvalidConfig> {
+    check_rules([("keys", &keys, "at least the number of keys with their own quota", count < keys)])
 }
 
 fn index_of(hash: u64) -> usize {

@@ -14,7 +14,7 @@ use super::key_quotas::KeyQuotas;
 use super::quotas::{LatestGrant, OnQuotaChange, Quotas};
 use super::{Quota, RateLimiter};
 use crate::clock::tick::Reading;
-use crate::error::{ConfigError, Rejected, RejectedBy};
+use crate::error::{InvalidConfig, Rejected, RejectedBy, check_rules};
 use crate::sync::{AtomicU64, Ordering};
 
 /// A per-key rate limiter with fixed memory. Each key behaves like its own [`RateLimiter`].
@@ -112,9 +112,9 @@ impl KeyedLimiter {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(quota: Quota, keys: usize, seed: u64) -> Result<Self, ConfigError> {
-        ConfigError::first([("keys", keys.into(), "1 to 2^28", (1..=KEYS_MAX).contains(&keys))])?;
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(quota: Quota, keys: usize, seed: u64) -> Result<Self, InvalidConfig> {
+        check_rules([("keys", &keys, "1 to 2^28", (1..=KEYS_MAX).contains(&keys))])?;
         let sets = keys.div_ceil(KEYS_PER_SET).max(2);
         Ok(Self {
             quotas: Quotas::new(quota, OnQuotaChange::FullStaysFull),
@@ -208,14 +208,14 @@ impl KeyedLimiter {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if as many keys have their own quota as the limiter is sized for.
+    /// [`InvalidConfig`] if as many keys have their own quota as the limiter is sized for.
     #[doc(alias("plan", "tier", "override"))]
     pub fn set_key_quota<K: LimiterKey + ?Sized>(
         &self,
         now: Time,
         key: &K,
         quota: Quota,
-    ) -> Result<(), ConfigError> {
+    ) -> Result<(), InvalidConfig> {
         let hash = key.hash(self.seed);
         if self.key_quotas.with(hash, RateLimiter::quota) == Some(quota) {
             return Ok(());

@@ -8,7 +8,7 @@ use quorate_core::Time;
 use super::sliding::in_range;
 use crate::clock::nanos;
 use crate::clock::step::{SKEW_TOLERANCE_NANOS, StepOffset};
-use crate::error::{ConfigError, Rejected, RejectedBy};
+use crate::error::{InvalidConfig, Rejected, RejectedBy, check_rules};
 use crate::sync::{AtomicU64, Ordering};
 
 /// An exact sliding-window-log rate limiter. It stores the times of the last `limit` permits.
@@ -53,11 +53,11 @@ impl SlidingLog {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(limit: u32, window: Duration) -> Result<Self, ConfigError> {
-        ConfigError::first([
-            ("limit", limit.into(), "1 to 1,000,000", (1..=1_000_000).contains(&limit)),
-            ("window", window.into(), "1 ms to a day", in_range(window)),
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(limit: u32, window: Duration) -> Result<Self, InvalidConfig> {
+        check_rules([
+            ("limit", &limit, "1 to 1,000,000", (1..=1_000_000).contains(&limit)),
+            ("window", &window, "1 ms to a day", in_range(window)),
         ])?;
         let slots = (0..limit).map(|_| AtomicU64::new(0)).collect();
         Ok(Self { window: nanos(window), step_offset: StepOffset::default(), head: AtomicU64::new(0), slots })

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::clock;
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 
 /// A rate limit: a sustained rate and a burst size.
 ///
@@ -37,17 +37,17 @@ impl Quota {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if `permits` or `burst` is zero, `per` is outside 1 ns to 1 day, the burst takes over
+    /// [`InvalidConfig`] if `permits` or `burst` is zero, `per` is outside 1 ns to 1 day, the burst takes over
     /// a day to refill, or the rate is too high to represent within 0.1 %.
-    pub fn new(permits: u32, per: Duration, burst: u32) -> Result<Self, ConfigError> {
+    pub fn new(permits: u32, per: Duration, burst: u32) -> Result<Self, InvalidConfig> {
         const DAY: Duration = Duration::from_secs(24 * 3600);
         let whole = per.as_nanos() * u128::from(burst) / u128::from(permits.max(1));
-        ConfigError::first([
-            ("permits", permits.into(), "at least 1", permits > 0),
-            ("per", per.into(), "1 ns to a day", !per.is_zero() && per <= DAY),
+        check_rules([
+            ("permits", &permits, "at least 1", permits > 0),
+            ("per", &per, "1 ns to a day", !per.is_zero() && per <= DAY),
             (
                 "burst",
-                burst.into(),
+                &burst,
                 "at least 1 and able to refill within a day",
                 burst > 0 && whole <= DAY.as_nanos(),
             ),
@@ -57,12 +57,7 @@ impl Quota {
         let exact = u128::from(nanos) * u128::from(ticks);
         let kept = u128::from(interval) * u128::from(permits);
         let near = exact.abs_diff(kept) * INVERSE_ERROR_MAX <= exact;
-        ConfigError::first([(
-            "permits",
-            permits.into(),
-            "low enough to represent the rate within 0.1 %",
-            near,
-        )])?;
+        check_rules([("permits", &permits, "low enough to represent the rate within 0.1 %", near)])?;
         Ok(Self { permits, per, burst, ticks, interval })
     }
 
@@ -71,7 +66,7 @@ impl Quota {
     /// # Errors
     ///
     /// See [`Quota::new`].
-    pub fn per_second(permits: u32, burst: u32) -> Result<Self, ConfigError> {
+    pub fn per_second(permits: u32, burst: u32) -> Result<Self, InvalidConfig> {
         Self::new(permits, Duration::from_secs(1), burst)
     }
 
@@ -146,8 +141,8 @@ mod tests {
     #[test]
     fn a_rate_that_cannot_be_kept_is_refused() {
         let per = Duration::from_nanos(100);
-        assert_eq!(Quota::new(4_000_000_000, per, 1_000).unwrap_err().field, "permits");
-        assert_eq!(Quota::new(u32::MAX, Duration::from_nanos(1), 1).unwrap_err().field, "permits");
+        assert_eq!(Quota::new(4_000_000_000, per, 1_000).unwrap_err().field(), "permits");
+        assert_eq!(Quota::new(u32::MAX, Duration::from_nanos(1), 1).unwrap_err().field(), "permits");
         for permits in [1_000_000_000, 3_999_999_999, 1_999_560_000, 999_888_901] {
             let quota = Quota::per_second(permits, 1).unwrap();
             let off = quota.interval as f64 / quota.ticks as f64 / (1e9 / f64::from(permits)) - 1.0;

@@ -7,7 +7,7 @@ use quorate_core::Time;
 
 use crate::clock::nanos;
 use crate::clock::step::{SKEW_TOLERANCE_NANOS, StepOffset};
-use crate::error::{ConfigError, Rejected, RejectedBy};
+use crate::error::{InvalidConfig, Rejected, RejectedBy, check_rules};
 use crate::sync::{AtomicU64, Ordering};
 
 /// An approximate sliding-window-counter rate limiter.
@@ -73,11 +73,11 @@ impl SlidingCounter {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(limit: u32, window: Duration) -> Result<Self, ConfigError> {
-        ConfigError::first([
-            ("limit", limit.into(), "1 to 1,000,000", (1..=1_000_000).contains(&limit)),
-            ("window", window.into(), "1 ms to a day", in_range(window)),
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(limit: u32, window: Duration) -> Result<Self, InvalidConfig> {
+        check_rules([
+            ("limit", &limit, "1 to 1,000,000", (1..=1_000_000).contains(&limit)),
+            ("window", &window, "1 ms to a day", in_range(window)),
         ])?;
         Ok(Self {
             limit: limit.into(),

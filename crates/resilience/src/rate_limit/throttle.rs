@@ -9,7 +9,7 @@ use std::fmt;
 use quorate_core::Time;
 
 pub use self::shared::{Admit, SharedThrottle};
-use crate::error::{ConfigError, Rejected, RejectedBy};
+use crate::error::{InvalidConfig, Rejected, RejectedBy};
 use crate::heap::Heap;
 use crate::rate_limit::fair_queue::FairQueue;
 use crate::rate_limit::{FairQueueConfig, Quota, RateLimiter};
@@ -40,8 +40,8 @@ impl<T> Throttle<T> {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub(crate) fn new(quota: Quota, bounds: FairQueueConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub(crate) fn new(quota: Quota, bounds: FairQueueConfig) -> Result<Self, InvalidConfig> {
         Ok(Self {
             limiter: RateLimiter::new(quota),
             queue: FairQueue::new(bounds)?,

@@ -12,7 +12,7 @@ pub use self::any::{Budget, Charge};
 pub use self::tokens::{Paid, ThrottleBudget, TokenBudget, TokenConfig};
 use crate::clock;
 use crate::clock::step::{SKEW_TOLERANCE_NANOS, StepOffset};
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 use crate::rate_limit::{Quota, RateLimiter};
 use crate::sync::{AtomicU64, Ordering};
 
@@ -99,15 +99,15 @@ impl BudgetConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
         let spans = Duration::from_secs(1)..=Duration::from_secs(60);
-        ConfigError::first([
-            ("percent", self.percent.into(), "at most 100,000", self.percent <= 100_000),
-            ("span", self.span.into(), "1 s to 60 s", spans.contains(&self.span)),
+        check_rules([
+            ("percent", &self.percent, "at most 100,000", self.percent <= 100_000),
+            ("span", &self.span, "1 s to 60 s", spans.contains(&self.span)),
             (
                 "reserve_per_second",
-                self.reserve_per_second.into(),
+                &self.reserve_per_second,
                 "at most 10,000",
                 self.reserve_per_second <= 10_000,
             ),
@@ -120,8 +120,8 @@ impl RetryBudget {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: BudgetConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: BudgetConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         let span = clock::nanos(config.span);
         let reserve_burst = u64::from(config.reserve_per_second) * span / 1_000_000_000;

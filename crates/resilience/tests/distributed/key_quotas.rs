@@ -105,7 +105,7 @@ async fn the_own_quotas_are_bounded() {
     let limiter = Fleet::new(config).limiters.remove(0);
     limiter.set_key_quota("first", per_day(6)).unwrap();
     limiter.set_key_quota("first", per_day(7)).unwrap();
-    assert_eq!(limiter.set_key_quota("second", per_day(6)).unwrap_err().field, "keys");
+    assert_eq!(limiter.set_key_quota("second", per_day(6)).unwrap_err().field(), "keys");
     limiter.remove_key_quota("first");
     limiter.set_key_quota("second", per_day(6)).unwrap();
 }

@@ -52,7 +52,7 @@ async fn compare(seed: u64) {
         Quota::per_second(40, 10),
         Quota::per_second(40, 100),
     ];
-    let quota = quotas[seed as usize % quotas.len()].unwrap();
+    let quota = quotas[seed as usize % quotas.len()].clone().unwrap();
     let deployment = Deployment::new(2 + rng.next_u64() % 4, quota).await;
     let mut tenants = Vec::from_iter((0..TENANTS).map(|number| {
         // One permit is left for the delay between a check and its arrival at the owner.

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_core::Rng;
-use quorate_resilience::distributed::{DistributedLimiter, Handle, Limiters};
+use quorate_resilience::distributed::{Config, DistributedLimiter, Handle, Limiters};
 use quorate_resilience::rate_limit::Quota;
 use quorate_transport::faulty::{Cut, Faulty};
 use quorate_transport::{ClusterId, MemoryNetwork};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::deployment::Deployment;
 use super::{KEY, delay};
@@ -122,6 +122,52 @@ async fn an_owner_that_returns_from_a_partition_renews_no_quota() {
             let last = (nodes.owner() + offset) % count as usize;
             assert_eq!(nodes.reconnect(nodes.owner(), last).await, 0, "{count} nodes, {millis} ms");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_that_are_ready_after_a_partition_admit_each_new_key_once() {
+    let once_a_day = Quota::new(1, 86_400 * SECOND, 1).unwrap();
+    for (count, millis) in [2, 3, 5].into_iter().flat_map(|count| PARTITION_MILLIS.map(|it| (count, it))) {
+        for (isolated, is_idle) in (0..count as usize).flat_map(|index| [(index, false), (index, true)]) {
+            let case = format!("{count} nodes, {millis} ms, node {isolated} isolated, idle: {is_idle}");
+            let nodes = Nodes::start(count, once_a_day, LAN).await;
+            sleep(2 * SECOND).await;
+            nodes.isolate(isolated);
+            let busy = (0..count as usize).filter(|index| *index != isolated || !is_idle);
+            let keys = busy.flat_map(|index| (0..20).map(move |key| (index, format!("during {key}"))));
+            let limiters = &nodes.limiters;
+            join_all(keys.map(|(index, key)| async move { limiters[index].check(key.as_str()).await })).await;
+            sleep(Duration::from_millis(millis)).await;
+
+            nodes.others(isolated).for_each(|other| nodes.set_cut(isolated, other, Cut::default()));
+            for limiter in limiters {
+                limiter.limiters().ready().await;
+            }
+            for key in 0..20 {
+                let user = format!("after {key}");
+                let mut admitted = 0;
+                for index in key..key + limiters.len() {
+                    admitted +=
+                        u32::from(limiters[index % limiters.len()].check(user.as_str()).await.is_ok());
+                }
+                assert_eq!(admitted, 1, "{case}, key {key}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ready_waits_one_deadline_for_a_member_that_stays_silent() {
+    let nodes = Nodes::start(3, daily(), LAN).await;
+    nodes.isolate(nodes.owner());
+    nodes.offer(3_250).await;
+    let limiters = nodes.limiters[(nodes.owner() + 1) % 3].limiters();
+    for _ in 0..30 {
+        let began = Instant::now();
+        limiters.ready().await;
+        assert!(began.elapsed() <= Config::new(daily()).deadline);
+        assert_eq!(limiters.status().problems.len(), 1);
     }
 }
 

@@ -58,7 +58,7 @@ async fn the_inner_error_is_passed_on() {
     let fail = async |_: Request<()>| Err::<Response<()>, _>("broken");
     let service = ServiceBuilder::new().layer(LoadShedLayer::new(1).unwrap()).service_fn(fail);
     assert_eq!(service.oneshot(Request::new(())).await.unwrap_err(), "broken");
-    assert_eq!(LoadShedLayer::new(0).unwrap_err().field, "limit");
+    assert_eq!(LoadShedLayer::new(0).unwrap_err().field(), "limit");
 }
 
 fn adaptive() -> Arc<AdaptiveLimiter<Aimd>> {

@@ -136,7 +136,7 @@ async fn keys_are_limited_separately_and_requests_without_one_together() {
 #[tokio::test(start_paused = true)]
 async fn keys_beyond_the_capacity_share_one_quota() {
     let layer = RateLimitLayer::per_key(one_per(1_000), |request| request.uri.query().map(str::to_owned));
-    assert_eq!(layer.clone().with_capacity(0).unwrap_err().field, "keys");
+    assert_eq!(layer.clone().with_capacity(0).unwrap_err().field(), "keys");
     let app = app(layer.with_capacity(1).unwrap());
     let mut admitted = 0;
     for key in 0..100 {

@@ -13,7 +13,7 @@ use quorate_core::Time;
 use super::{Released, Throttle};
 use crate::caller::Caller;
 use crate::clock::Timer;
-use crate::error::{ConfigError, Rejected, RejectedBy};
+use crate::error::{InvalidConfig, Rejected, RejectedBy};
 use crate::pipeline::{Ended, Gate, GateKind, Pass, Turn};
 use crate::rate_limit::{FairQueueConfig, Quota};
 use crate::sync::{Mutex, MutexGuard, hold};
@@ -85,8 +85,8 @@ impl<C: Timer> SharedThrottle<C> {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(clock: C, quota: Quota, bounds: FairQueueConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(clock: C, quota: Quota, bounds: FairQueueConfig) -> Result<Self, InvalidConfig> {
         let throttle = Throttle::new(quota, bounds)?;
         let shared = Shared { throttle, turns: Turns::default(), driver: None, armed: Time::MAX };
         Ok(Self { clock, shared: Mutex::new(shared) })

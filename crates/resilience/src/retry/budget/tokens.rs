@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::error::ConfigError;
+use crate::error::{InvalidConfig, check_rules};
 use crate::sync::{AtomicU32, Ordering};
 
 /// A retry budget that implements gRPC's retry throttling (proposal A6).
@@ -39,13 +39,13 @@ impl ThrottleBudget {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(max_tokens: u32, token_ratio: u32) -> Result<Self, ConfigError> {
-        ConfigError::first([
-            ("max_tokens", max_tokens.into(), "1 to 1,000", (1..=1_000).contains(&max_tokens)),
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(max_tokens: u32, token_ratio: u32) -> Result<Self, InvalidConfig> {
+        check_rules([
+            ("max_tokens", &max_tokens, "1 to 1,000", (1..=1_000).contains(&max_tokens)),
             (
                 "token_ratio",
-                token_ratio.into(),
+                &token_ratio,
                 "1 to 1,000,000 thousandths",
                 (1..=1_000_000).contains(&token_ratio),
             ),
@@ -135,13 +135,13 @@ impl TokenConfig {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn check(&self) -> Result<(), ConfigError> {
-        ConfigError::first([
-            ("capacity", self.capacity.into(), "1 to 2^31", (1..=1 << 31).contains(&self.capacity)),
-            ("retry_cost", self.retry_cost.into(), "at least 1", self.retry_cost > 0),
-            ("load_cost", self.load_cost.into(), "at least 1", self.load_cost > 0),
-            ("timeout_cost", self.timeout_cost.into(), "at least 1", self.timeout_cost > 0),
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn check(&self) -> Result<(), InvalidConfig> {
+        check_rules([
+            ("capacity", &self.capacity, "1 to 2^31", (1..=1 << 31).contains(&self.capacity)),
+            ("retry_cost", &self.retry_cost, "at least 1", self.retry_cost > 0),
+            ("load_cost", &self.load_cost, "at least 1", self.load_cost > 0),
+            ("timeout_cost", &self.timeout_cost, "at least 1", self.timeout_cost > 0),
         ])
     }
 }
@@ -157,8 +157,8 @@ impl TokenBudget {
     ///
     /// # Errors
     ///
-    /// Returns [`ConfigError`] for the first value that is out of range.
-    pub fn new(config: TokenConfig) -> Result<Self, ConfigError> {
+    /// Returns [`InvalidConfig`] for the first value that is out of range.
+    pub fn new(config: TokenConfig) -> Result<Self, InvalidConfig> {
         config.check()?;
         Ok(Self { config, tokens: AtomicU32::new(config.capacity) })
     }
