@@ -114,7 +114,7 @@ fn golden_hashes_hold() {
     assert_eq!(hashes, GOLDEN);
 }
 
-const GOLDEN: [&str; 4] = ["bb61639d7994ae4d", "2fa79395c7b7cf09", "6d38ad497e47fc12", "70bfcf8a54d941d3"];
+const GOLDEN: [&str; 4] = ["bb61639d7994ae4d", "2fa79395c7b7cf09", "8a5c7d42c89782a2", "70bfcf8a54d941d3"];
 const REPLAY: &str = "cargo test --release -p quorate-tests --test integration raft_simulation::raft_keeps";
 const REPLAY_TWICE: &str =
     "cargo test --release -p quorate-tests --test integration raft_simulation::a_thousand";

@@ -11,6 +11,7 @@
 mod admin;
 mod attempt;
 mod config;
+mod consistency;
 mod error;
 mod exchange;
 pub(crate) mod feed;
@@ -22,6 +23,7 @@ mod polls;
 mod protocol;
 mod server;
 mod servers;
+mod service;
 mod sessions;
 mod task;
 
@@ -32,17 +34,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_core::Checkable;
 use quorate_transport::Transport;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 pub use self::admin::{Admin, MemberHealth};
 use self::attempt::Answer;
 pub use self::config::{ClientConfig, ServerConfig};
+pub use self::consistency::Consistency;
 pub use self::error::ClientError;
 use self::feed::Subscription;
 use self::feed::streams::{Origin, Streams};
 pub(crate) use self::link::Link;
-use self::link::{Effect, Route};
+use self::link::{Attempts, Effect, Route};
 use self::protocol::Request;
 pub(crate) use self::protocol::describe;
 pub use self::protocol::{CLIENT_PROTOCOL, FEED_PROTOCOL};
@@ -50,6 +52,7 @@ pub use self::server::Server;
 #[doc(hidden)]
 pub use self::server::ServiceNames;
 pub use self::servers::{Choice, Servers};
+pub use self::service::{Queryable, Service};
 pub(crate) use self::sessions::Borrowed;
 use self::sessions::Sessions;
 #[doc(hidden)]
@@ -58,66 +61,10 @@ use crate::node::feed::Source;
 use crate::node::{self, Node};
 use crate::types::entry::Index;
 use crate::types::read_token::ReadToken;
-use crate::types::state_machine::{Command, DiskStateMachine, OnDisk, QueryContext, StateMachine};
+use crate::types::state_machine::{Command, QueryContext, StateMachine};
 use crate::types::typed;
 #[doc(hidden)]
 pub use measures::Measures;
-
-/// The queries that a state machine answers for clients. If it has none, use `()` for both types.
-///
-/// Queries and answers are sent with the names of their fields and variants, so the types may gain fields
-/// later.
-pub trait Queryable {
-    /// The query type.
-    type Query: Serialize + DeserializeOwned + Send + 'static;
-    /// The result of a query.
-    type Answer: Serialize + DeserializeOwned + Send + 'static;
-
-    /// Answers a query. It runs between applies, so keep it short. A panic fails only this query.
-    fn query(&self, query: Self::Query) -> Self::Answer;
-
-    /// Answers a query that can depend on the [time](QueryContext::time), such as a check for expiry. A
-    /// server calls this method, whose default calls [`query`](Self::query).
-    fn query_with_context(&self, query: Self::Query, context: &QueryContext) -> Self::Answer {
-        let _ = context;
-        self.query(query)
-    }
-}
-
-impl<T: DiskStateMachine + Queryable> Queryable for OnDisk<T> {
-    type Query = T::Query;
-    type Answer = T::Answer;
-
-    fn query(&self, query: T::Query) -> T::Answer {
-        T::query(self, query)
-    }
-
-    fn query_with_context(&self, query: T::Query, context: &QueryContext) -> T::Answer {
-        T::query_with_context(self, query, context)
-    }
-}
-
-/// A state machine that clients can call. It is implemented for each [`Queryable`] one whose responses derive
-/// serde.
-pub trait Service: StateMachine<Response: Serialize + DeserializeOwned> + Queryable {}
-
-impl<S: StateMachine<Response: Serialize + DeserializeOwned> + Queryable> Service for S {}
-
-/// How current a query's answer is. The [manual](crate::manual::reads) compares the levels.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
-pub enum Consistency {
-    /// As [`Node::read`]: it reflects each command that any client had seen acknowledged.
-    #[default]
-    Linearizable,
-    /// As [`Node::lease_read`]: the same, while the servers' clocks keep to their drift limit.
-    Lease,
-    /// As [`Node::sequential_read`]: it reflects this client's own commands and earlier answers. It needs no
-    /// leader.
-    Sequential,
-    /// As [`Node::local`]: it may be arbitrarily stale.
-    Local,
-}
 
 /// A client of a Raft group whose members [serve](Node::serve). Clones share the connections and the
 /// sessions.
@@ -129,6 +76,8 @@ pub enum Consistency {
 pub struct Client<S> {
     sessions: Arc<Sessions>,
     streams: Arc<Streams>,
+    /// When its commands and queries time out, if that does not count from their start.
+    deadline: Option<Instant>,
     machine: PhantomData<fn() -> S>,
 }
 
@@ -173,7 +122,7 @@ impl<S: Service> Client<S> {
 
     fn new(link: Arc<Link>) -> Self {
         let streams = Streams::new(Origin::Client(Arc::clone(&link)));
-        Self { sessions: Sessions::new(link), streams, machine: PhantomData }
+        Self { sessions: Sessions::new(link), streams, deadline: None, machine: PhantomData }
     }
 
     /// Replicates a command and returns its response. However often it is retried, it is applied once.
@@ -189,7 +138,7 @@ impl<S: Service> Client<S> {
     /// [`ClientError`]. After [`ClientError::Indeterminate`], proposing again makes a new command.
     pub async fn propose(&self, command: impl Into<S::Command>) -> Result<S::Response, ClientError> {
         let command = encode::<S>(command.into())?;
-        self.response(self.sessions.propose_in_turn(command).await?)
+        self.response(self.sessions.propose_in_turn(command, self.attempts()).await?)
     }
 
     /// Replicates a small, idempotent command ahead of this client's other calls, such as the renewal of a
@@ -205,7 +154,7 @@ impl<S: Service> Client<S> {
     pub async fn propose_urgent(&self, command: impl Into<S::Command>) -> Result<S::Response, ClientError> {
         let (version, command) = encode::<S>(command.into())?;
         let request = Request::Propose { once: None, version, command, is_urgent: true };
-        self.response(self.link().send_now(&request, Effect::Idempotent, self.link().attempts()).await?)
+        self.response(self.link().send_now(&request, Effect::Idempotent, self.attempts()).await?)
     }
 
     /// A command cannot be applied after a later one that uses the same `session`. The caller must keep
@@ -217,7 +166,7 @@ impl<S: Service> Client<S> {
         is_urgent: bool,
     ) -> Result<S::Response, ClientError> {
         let command = encode::<S>(command)?;
-        let attempts = self.link().attempts();
+        let attempts = self.attempts();
         let _permit = if is_urgent { None } else { Some(attempts.acquire(&self.link().calls).await?) };
         self.response(self.sessions.propose(session, command, is_urgent, attempts).await?)
     }
@@ -281,7 +230,7 @@ impl<S: Service> Client<S> {
         query: S::Query,
     ) -> Result<(S::Answer, ReadToken), ClientError> {
         let query = typed::encode(&query).map_err(|error| ClientError::Codec(error.0))?;
-        let Answer { bytes, token, .. } = self.link().query(consistency, query).await?;
+        let Answer { bytes, token, .. } = self.link().query(consistency, query, self.attempts()).await?;
         let answer =
             typed::decode(&bytes).map_err(|error| ClientError::Codec(format!("the answer: {}", error.0)))?;
         Ok((answer, token))
@@ -295,6 +244,12 @@ impl<S: Service> Client<S> {
         }
     }
 
+    fn attempts(&self) -> Attempts {
+        let mut attempts = self.link().attempts();
+        attempts.deadline = self.deadline.unwrap_or(attempts.deadline);
+        attempts
+    }
+
     fn link(&self) -> &Arc<Link> {
         &self.sessions.link
     }
@@ -305,7 +260,7 @@ impl<S: Service> Client<S> {
 impl<S: Service> Client<S> {
     /// Like [`propose`](Self::propose), for the encoding of a command that needs no application version.
     pub async fn propose_encoded(&self, command: Bytes) -> Result<S::Response, ClientError> {
-        self.response(self.sessions.propose_in_turn((0, command)).await?)
+        self.response(self.sessions.propose_in_turn((0, command), self.attempts()).await?)
     }
 
     /// Like [`propose_urgent`](Self::propose_urgent), but a local client whose node is slow to answer also
@@ -315,7 +270,18 @@ impl<S: Service> Client<S> {
         let (version, command) = encode::<S>(command)?;
         let request = Request::Propose { once: None, version, command, is_urgent: true };
         // Boxed, to keep the future of other calls small.
-        self.response(Box::pin(self.link().send_hedged(&request)).await?)
+        self.response(Box::pin(self.link().send_hedged(&request, self.attempts())).await?)
+    }
+
+    /// When a call that starts now times out.
+    pub fn deadline(&self) -> Instant {
+        self.attempts().deadline
+    }
+
+    /// A clone whose commands and queries time out at `deadline`, to continue a call that began earlier.
+    #[must_use]
+    pub fn with_deadline(&self, deadline: Instant) -> Self {
+        Self { deadline: Some(deadline), ..self.clone() }
     }
 
     /// Whether it was made by [`local`](Self::local).
@@ -336,7 +302,7 @@ impl<S: Service> Client<S> {
         let read = move |state: &dyn std::any::Any, context: &QueryContext| {
             node::downcast::<S>(state).query_with_context(query, context)
         };
-        self.link().read_locally(consistency, read).await
+        self.link().read_locally(consistency, read, self.attempts()).await
     }
 }
 
@@ -369,6 +335,7 @@ impl<S> Clone for Client<S> {
         Self {
             sessions: Arc::clone(&self.sessions),
             streams: Arc::clone(&self.streams),
+            deadline: self.deadline,
             machine: PhantomData,
         }
     }

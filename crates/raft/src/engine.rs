@@ -10,6 +10,7 @@ mod clocks;
 pub(crate) mod command;
 pub(crate) mod compat;
 mod consensus;
+mod deadlines;
 #[cfg(feature = "driver")]
 pub(crate) mod deferral;
 mod dispatch;
@@ -53,6 +54,7 @@ mod transcoder;
 mod verification;
 mod versions;
 mod vocabularies;
+mod waking;
 
 use std::hash::{Hash, Hasher};
 
@@ -91,6 +93,7 @@ pub use crate::types::envelope::Envelope;
 
 use self::consensus::replication::{self, Chunk};
 use self::consensus::{Consensus, Hooks, State};
+use self::deadlines::earliest;
 use self::parts::Parts;
 use self::sleep::Wake;
 use self::status::{Availability, Awaited};
@@ -325,7 +328,10 @@ impl Engine {
                 self.snapshot_taken(last, IN_DATABASE, None);
             }
             Completion::Damage(damage) => self.damage_found(damage),
-            Completion::NoData => consensus.snapshots.want_data(),
+            Completion::NoData(to) => {
+                replication::chunk_missing(state, to);
+                consensus.snapshots.want_data();
+            }
             Completion::Stored(download, bytes) => {
                 consensus.snapshot_part_stored(state, parts, download, bytes)
             }
@@ -349,6 +355,10 @@ impl Engine {
         // The snapshot of a state that awaits its rebuild would preserve the damage.
         if parts.repairs.rebuild_from().is_none() && consensus.snapshots.taken(state, last, data, bytes) {
             parts.verification.require_comparison(state.now);
+            // A peer waits for this copy of the database. If a comparison is needed, its end resumes the peer.
+            if state.driver.is_on_disk && bytes.is_some() && parts.may_send_snapshot(state) {
+                replication::resume_snapshots(state);
+            }
         }
     }
 
@@ -481,13 +491,4 @@ impl Core for Engine {
         state.outbox.has_unpersisted().hash(&mut hasher);
         hasher.finish()
     }
-}
-
-/// Compiles to much less than `flatten().min()`.
-#[inline(always)]
-fn earliest<const N: usize>(times: [Option<Time>; N]) -> Option<Time> {
-    times.iter().fold(None, |earliest, time| match (earliest, *time) {
-        (Some(a), Some(b)) => Some(a.min(b)),
-        (a, b) => a.or(b),
-    })
 }

@@ -128,6 +128,14 @@ impl<S: StateMachine> Node<S> {
     }
 }
 
+impl<S: StateMachine> Node<S> {
+    /// As [`Config::log_span`](crate::Config::log_span).
+    #[doc(hidden)]
+    pub fn log_span(&self) -> tracing::Span {
+        self.any.origin.span()
+    }
+}
+
 impl<S: StateMachine> Clone for Node<S> {
     fn clone(&self) -> Self {
         Self { any: Arc::clone(&self.any), machine: PhantomData }

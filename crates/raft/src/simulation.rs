@@ -6,7 +6,7 @@ mod describe;
 #[cfg(all(feature = "driver", feature = "typed"))]
 pub use self::describe::{describe_answer, describe_message};
 #[cfg(feature = "driver")]
-pub use crate::node::feed::buffer::without_events;
+pub use crate::node::feed::emitted::without_events;
 pub use crate::types::state_machine::interceptor::Interceptor;
 
 use crate::engine::Input;

@@ -3,6 +3,7 @@
 mod downloads;
 mod flushes;
 mod on_disk;
+mod own_files;
 mod parallel_reads;
 mod retention;
 
@@ -63,6 +64,19 @@ async fn a_snapshot_in_parts_is_sent_restored_and_replaced() {
         group.start(id, Journal::default()).await.unwrap();
         assert_eq!(contents(&group, id).await.len(), 300);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_members_take_their_snapshots_of_a_large_state_at_different_entries() {
+    let group = Group::new(|config| config.snapshot_after_bytes = 5 << 18, |_| Journal::default()).await;
+    for _ in 0..150 {
+        group[1].propose(vec![0; 20_000]).await.expect("the write succeeds");
+        // The paused clock advances only when all threads have finished, so no member falls behind.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let indexes = [1, 2, 3].map(|id| group[id].status().snapshot.index);
+    assert!(indexes[0] > indexes[1] && indexes[1] > indexes[2] && indexes[2] > 100, "{indexes:?}");
 }
 
 #[tokio::test(start_paused = true)]

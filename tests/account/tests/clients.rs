@@ -14,8 +14,10 @@ use tokio::task::JoinSet;
 use crate::{NODES, field, patiently};
 
 /// The errors of `propose_once` that a restart may cause.
-const TRANSIENT: [&str; 8] = [
+const TRANSIENT: [&str; 9] = [
     "CatchingUp",
+    // The proposal timed out unsent, while its restarted node was still meeting the leader.
+    "Overloaded(\"the link to the leader\")",
     "NoLeader",
     "LeaderChanged",
     "LeaderLost",

@@ -166,9 +166,9 @@ impl Link {
     /// Runs a call once fewer than `calls_max` are in flight.
     pub(super) async fn admit<T: Send + 'static, F: Future<Output = Result<T, ClientError>> + Send>(
         self: &Arc<Self>,
+        attempts: Attempts,
         call: impl FnOnce(Attempts) -> F + Send + 'static,
     ) -> Result<T, ClientError> {
-        let attempts = self.attempts();
         // A caller may stop polling, so only a task may queue or take the second half of the permits.
         let has_room = self.calls.available_permits() > self.config.calls_max.div_ceil(2);
         if has_room {
@@ -192,8 +192,18 @@ impl Link {
         request: Request,
         effect: Effect,
     ) -> Result<Answer, ClientError> {
+        self.call_with(request, effect, self.attempts()).await
+    }
+
+    async fn call_with(
+        self: &Arc<Self>,
+        request: Request,
+        effect: Effect,
+        attempts: Attempts,
+    ) -> Result<Answer, ClientError> {
         let link = Arc::clone(self);
-        self.admit(move |attempts| async move { link.send_now(&request, effect, attempts).await }).await
+        self.admit(attempts, move |attempts| async move { link.send_now(&request, effect, attempts).await })
+            .await
     }
 
     /// Runs an encoded query, and advances the client's token to the state that answered it.
@@ -201,9 +211,10 @@ impl Link {
         self: &Arc<Self>,
         consistency: Consistency,
         query: Bytes,
+        attempts: Attempts,
     ) -> Result<Answer, ClientError> {
         let request = Request::Query { consistency, token: self.token(), query };
-        let result = self.call(request, Effect::None).await;
+        let result = self.call_with(request, Effect::None, attempts).await;
         match &result {
             Ok(answer) => self.advance(answer.token),
             Err(ClientError::ForeignToken) => self.forget_token(),

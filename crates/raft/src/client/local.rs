@@ -24,8 +24,11 @@ impl Link {
     /// A node answers a command only once it has applied it, which takes long if it is behind. So a local
     /// route also asks another member after [`HEDGE_DELAY`]. That member can be behind too, so the own
     /// attempt stays open.
-    pub(super) async fn send_hedged(self: &Arc<Self>, request: &Request) -> Result<Answer, ClientError> {
-        let mut attempts = self.attempts();
+    pub(super) async fn send_hedged(
+        self: &Arc<Self>,
+        request: &Request,
+        mut attempts: Attempts,
+    ) -> Result<Answer, ClientError> {
         let Route::Local(responder) = &self.route else {
             return self.send_now(request, Effect::Idempotent, attempts).await;
         };
@@ -63,6 +66,7 @@ impl Link {
         self: &Arc<Self>,
         consistency: Consistency,
         read: impl FnOnce(&dyn Any, &QueryContext) -> R + Clone + Send + 'static,
+        attempts: Attempts,
     ) -> Result<R, ClientError> {
         let link = Arc::clone(self);
         let call = move |attempts: Attempts| async move {
@@ -89,7 +93,7 @@ impl Link {
                 Box::pin(link.back_off(pause)).await;
             }
         };
-        self.admit(call).await
+        self.admit(attempts, call).await
     }
 }
 

@@ -10,7 +10,7 @@ use quorate_core::NodeId;
 use quorate_core::internal::Scratch;
 use quorate_transport::{Access, Body, ProtocolId};
 
-use super::Consistency;
+use super::consistency::Consistency;
 use crate::node::feed::Keys;
 use crate::node::feed::buffer::{Cursor, Events, Item, Page};
 use crate::node::feed::key_set::KeySet;

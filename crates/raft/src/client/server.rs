@@ -3,6 +3,7 @@
 mod administration;
 mod application;
 mod backup;
+mod caller;
 mod calls;
 mod handle;
 mod readiness;
@@ -14,13 +15,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use quorate_core::{Checkable, NodeId};
 use quorate_driver::drain::OpenCalls;
 use quorate_driver::network::Network;
-use quorate_transport::{Access, Body, Incoming, Lane, Status, StatusCode, Transport};
+use quorate_transport::{Body, Incoming, Lane, Status, StatusCode, Transport};
 
 use self::application::Application;
+pub(super) use self::caller::Caller;
 pub(super) use self::calls::Responder;
-use super::protocol::{
-    CLIENT_PROTOCOL, Code, Expected, FEED_PROTOCOL, Failure, NO_SUCH_GROUP, REPLY_HEAD_BYTES, Request,
-};
+use self::calls::URGENT_BYTES_MAX;
+use super::protocol::{CLIENT_PROTOCOL, Code, FEED_PROTOCOL, NO_SUCH_GROUP, REPLY_HEAD_BYTES, Request};
 use super::{ServerConfig, Service};
 use crate::node::{AnyNode, Node};
 use crate::types::error::StartError;
@@ -42,23 +43,6 @@ pub struct Server {
 /// `quorate::Cluster`.
 #[doc(hidden)]
 pub struct ServiceNames(Arc<Shared>);
-
-#[derive(Clone, Copy)]
-pub(super) struct Caller {
-    node: NodeId,
-    access: Access,
-    expected: Expected,
-}
-
-impl Caller {
-    pub(super) fn local(node: NodeId) -> Self {
-        Self { node, access: Access::Member, expected: Expected::default() }
-    }
-
-    fn require(self, needed: Access) -> Result<(), Failure> {
-        self.access.require(needed).map_err(|refusal| Code::Denied.because(refusal.text()))
-    }
-}
 
 /// The registrations on one transport.
 struct Shared {
@@ -376,6 +360,3 @@ impl Drop for Admitted<'_> {
         }
     }
 }
-
-/// An urgent command does not count against `bytes_max`, so a larger one is ordinary.
-const URGENT_BYTES_MAX: usize = 4 << 10;

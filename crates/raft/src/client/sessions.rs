@@ -50,10 +50,14 @@ impl Sessions {
     pub(super) async fn propose_in_turn(
         self: &Arc<Self>,
         command: (u32, Bytes),
+        attempts: Attempts,
     ) -> Result<Answer, ClientError> {
         let sessions = Arc::clone(self);
         self.link
-            .admit(|attempts| async move { sessions.propose(&mut None, command, false, attempts).await })
+            .admit(
+                attempts,
+                |attempts| async move { sessions.propose(&mut None, command, false, attempts).await },
+            )
             .await
     }
 

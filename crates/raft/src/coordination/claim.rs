@@ -11,9 +11,10 @@ use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::lease::{Interest, Releasing};
+use super::limits::{NAME_BYTES_MAX, RETRY_PAUSE, TTL, VALUE_BYTES_MAX};
 use super::table::{Reply, Request};
 use super::waiting::wait_for;
-use super::{Access, Lease, LockError, NAME_BYTES_MAX, RETRY_PAUSE, TTL, VALUE_BYTES_MAX};
+use super::{Access, Lease, LockError};
 use crate::ProposeError;
 use crate::client::Borrowed;
 use crate::error::Misconfiguration;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_core::Outcome;
 
-use super::CLAIMS_MAX;
+use super::limits::CLAIMS_MAX;
 use crate::client::ClientError;
 use crate::{ProposeError, ReadError};
 

@@ -5,7 +5,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{Coordinator, LockError, RELEASE_WAIT};
+use super::limits::RELEASE_WAIT;
+use super::{Coordinator, LockError};
 use crate::ProposeError;
 
 /// A held lock or a won election. A background task renews it, and dropping it releases it.

@@ -9,13 +9,13 @@ mod claim;
 mod error;
 mod handle;
 mod lease;
+mod limits;
 mod monitor;
 mod observer;
 mod remote;
 mod table;
 mod waiting;
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -28,9 +28,10 @@ use tokio::task::AbortHandle;
 use self::claim::Wait;
 pub use self::error::LockError;
 pub use self::lease::Lease;
-pub use self::observer::{Holder, Observer};
+use self::limits::RELEASE_WAIT;
+pub use self::observer::Observer;
 pub use self::remote::LockClient;
-pub use self::table::LockTable;
+pub use self::table::{Holder, LockTable};
 use crate::client::Client;
 use crate::error::StartError;
 use crate::status::StopReason;
@@ -216,12 +217,3 @@ impl Drop for Shared {
         self.monitor.abort();
     }
 }
-
-const TTL: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(24 * 60 * 60);
-const NAME_BYTES_MAX: usize = 1024;
-const VALUE_BYTES_MAX: usize = 4096;
-/// The most holders and waiters in the cluster. Replicas must agree on it.
-const CLAIMS_MAX: usize = 10_000;
-const RELEASE_WAIT: Duration = Duration::from_secs(5);
-/// The pause before a failed call is repeated.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);

@@ -6,9 +6,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::LockTable;
 use super::claim::{is_transient, race};
+use super::limits::RETRY_PAUSE;
 use super::table::Request;
-use super::{LockTable, RETRY_PAUSE};
 use crate::status::{RoleKind, Status};
 use crate::{Node, ProposeError, ReadError};
 

@@ -4,20 +4,11 @@ use quorate_driver::simulation;
 use tokio::time::sleep;
 
 use super::claim::race;
-use super::table::Held;
+use super::limits::RETRY_PAUSE;
+use super::table::{Held, Holder};
 use super::waiting::wait_for;
-use super::{Access, Coordinator, LockError, LockTable, RETRY_PAUSE};
+use super::{Access, Coordinator, LockError, LockTable};
 use crate::ReadError;
-
-/// The leader of an election, or the holder of a lock.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Holder {
-    /// The value given to [`Coordinator::campaign`]. It is empty for a lock.
-    pub value: String,
-    /// The holder's [fencing token](super::Lease::token).
-    pub token: u64,
-}
 
 /// Follows the holder of one name, from [`Coordinator::observe`].
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
-use super::{CLAIMS_MAX, Holder};
+use super::limits::CLAIMS_MAX;
 use crate::client::Queryable;
 use crate::node::feed::Source;
 use crate::{ApplyContext, SerdeStateMachine};
@@ -82,6 +82,16 @@ pub struct Held {
     pub(super) id: u128,
     value: String,
     token: u64,
+}
+
+/// The leader of an election, or the holder of a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Holder {
+    /// The value given to [`Coordinator::campaign`](super::Coordinator::campaign). It is empty for a lock.
+    pub value: String,
+    /// The holder's [fencing token](super::Lease::token).
+    pub token: u64,
 }
 
 impl Held {

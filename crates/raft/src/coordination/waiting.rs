@@ -2,8 +2,9 @@
 
 use tokio::time::sleep;
 
+use super::LockTable;
+use super::limits::RETRY_PAUSE;
 use super::table::Held;
-use super::{LockTable, RETRY_PAUSE};
 use crate::client::{Client, ClientError};
 
 /// Waits until a name's holder satisfies `until`, also through outages.

@@ -6,6 +6,7 @@
 
 mod any;
 mod batch;
+mod checkpoint;
 mod drops;
 mod error;
 mod facts;
@@ -16,6 +17,7 @@ mod migration;
 mod on_disk;
 mod poison;
 mod replicated;
+mod results;
 mod session_file;
 #[cfg(feature = "driver")]
 mod slot;
@@ -34,16 +36,16 @@ use self::on_disk::InDatabase;
 #[cfg(feature = "driver")]
 pub(crate) use self::poison::recorded_poison;
 use self::replicated::ApplyState;
+pub use self::results::{Answer, SnapshotView};
 #[cfg(feature = "driver")]
 pub(crate) use self::slot::{Answers, Slot};
 use super::interface::Committed;
 use super::tasks::Completion;
 use super::{Input, SnapshotReader};
 use crate::types::entry::EntryId;
-use crate::types::error::ProposeError;
+use crate::types::state_machine::StateMachine;
 #[cfg(feature = "driver")]
 use crate::types::state_machine::interceptor::Interceptor;
-use crate::types::state_machine::{SnapshotWriter, StateMachine};
 
 /// A [`StateMachine`] with its replicated clocks and client sessions. It carries out the engine's outputs for
 /// the state machine. It does no I/O of its own, except to store the sessions of a state machine on disk and
@@ -54,9 +56,6 @@ enum Adapted<S: StateMachine> {
     InMemory(AnyApplier<InMemory<S>>),
     OnDisk(AnyApplier<InDatabase<S>>),
 }
-
-/// The answer to a proposal: a response, or `None` for opening and closing a session.
-pub type Answer<R> = Result<Option<R>, ProposeError>;
 
 impl<S: StateMachine> Applier<S> {
     /// Wraps a state machine, and loads its checkpoint if it is on disk.
@@ -202,13 +201,4 @@ impl<S: StateMachine> fmt::Debug for Applier<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Applier").field("applied", &self.applied()).finish_non_exhaustive()
     }
-}
-
-/// The state of an [`Applier`] at one entry, not yet serialized.
-#[derive(Debug)]
-pub struct SnapshotView {
-    pub(crate) last: EntryId,
-    /// False while the node replays entries of format 1.
-    pub(crate) is_framed: bool,
-    pub(crate) writer: SnapshotWriter,
 }

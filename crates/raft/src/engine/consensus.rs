@@ -40,7 +40,7 @@
 //! | `currentTerm`, `votedFor` | [`State::hard`] |
 //! | `log[]`, `commitIndex` | the field `log` of [`State`] |
 //! | `lastApplied` | [`Applying::dispatched`] |
-//! | `nextIndex[]`, `matchIndex[]` | `next` and `matched` in [`replication::Progress`] |
+//! | `nextIndex[]`, `matchIndex[]` | `next` and `matched` in [`state::Progress`] |
 //! | updated on stable storage before a response | [`State::send_after_hard_state`], [`State::send_after_sync`] |
 //!
 //! | Receiver | Rule | Function |
@@ -110,7 +110,7 @@ pub(super) use self::state::State;
 use crate::engine::Event;
 use crate::engine::tasks::Download;
 use crate::storage::WriteId;
-use crate::types::entry::{EntryId, Term};
+use crate::types::entry::EntryId;
 
 /// The parts of the algorithm. Each owns its timers and queues, and works on the shared [`State`].
 #[derive(Clone, Debug)]
@@ -168,6 +168,3 @@ impl Consensus {
         state.event(Event::SnapshotInstalled { last });
     }
 }
-
-/// Messages with this term or a higher one are refused, so that incrementing a term cannot overflow.
-const TERM_MAX: Term = Term::MAX / 2;

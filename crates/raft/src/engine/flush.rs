@@ -1,5 +1,6 @@
 //! The steps that turn the engine's changed state into outputs, in their order.
 
+use super::compat::format_2_0;
 use super::consensus::leader_transfer::successor;
 use super::consensus::{membership, replication};
 use super::report::report;
@@ -146,10 +147,8 @@ impl Engine {
         if let Some(error) = parts.readiness.proposal_refusal(state, &parts.repairs, download) {
             parts.proposals.refuse_waiting(state, &error);
         }
-        // The leader of a converted log first moves it to the current format.
-        let has_current_format = state.log.last() == 0 || state.configuration().revision.is_some();
         let known_version = |state: &_| parts.handshake.known_version(state, &parts.versions);
-        let is_prepared = has_current_format
+        let is_prepared = !format_2_0::holds_proposals(state)
             && parts.proposals.check_versions(state, known_version)
             && parts.vocabularies.is_introduced(state);
         if !is_prepared {

@@ -34,6 +34,7 @@ use super::command::{EncodedCommand, Priority};
 use super::consensus::applying::Applying;
 use super::consensus::replication::Replication;
 use super::consensus::{Consensus, State};
+use super::deadlines::earliest;
 use super::transcoder::Transcoder;
 use super::vocabularies::{Author, Oldest, Vocabularies, mark_as_newer};
 use super::{Committed, Output, ProposalId};
@@ -96,7 +97,7 @@ impl Proposals {
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        super::earliest([self.next_timeout_check, self.paused])
+        earliest([self.next_timeout_check, self.paused])
     }
 
     /// Whether the leader has left a forward unanswered for an election timeout.

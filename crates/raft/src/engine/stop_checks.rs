@@ -14,12 +14,12 @@
 
 mod survey;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
-use self::survey::{Survey, Voter};
+use self::survey::{Survey, Voter, other_voters};
 use super::Output;
 use super::consensus::{State, replication};
 use super::interface::CALLS_MAX;
@@ -283,17 +283,6 @@ fn result_by_role(state: &State) -> Option<Result<(), String>> {
         true => return None,
     };
     Some(Err(reason.to_owned()))
-}
-
-fn other_voters(state: &State) -> BTreeSet<NodeId> {
-    let current = state.configuration();
-    current
-        .voters
-        .keys()
-        .chain(current.outgoing.keys())
-        .copied()
-        .filter(|node| *node != state.node())
-        .collect()
 }
 
 #[cfg(test)]

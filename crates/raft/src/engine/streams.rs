@@ -1,19 +1,20 @@
 //! Snapshots as streams of parts. The log's storage then holds only a marker in place of the data.
 
+mod files;
 mod io;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use quorate_core::{BootId, Fingerprint, NodeId};
 
-pub(crate) use self::io::Pace;
+use self::files::{Files, State, UnsentPart};
+use self::io::Parts;
 pub use self::io::SnapshotReader;
-use self::io::{PartWriter, Parts};
+pub(crate) use self::io::{PartSink, Splitter};
 use crate::engine::tasks::{Completion, Download, Task};
 use crate::engine::{ApplyError, Input, SnapshotDone, SnapshotTask, SnapshotView};
 use crate::storage::streams::{self, IN_DATABASE, IN_FILES, Manifest, SnapshotFiles, is_marker};
@@ -34,42 +35,6 @@ pub struct Snapshots {
     part_bytes: usize,
 }
 
-struct Files {
-    store: Arc<dyn SnapshotFiles>,
-    closed: AtomicBool,
-    written: AtomicU64,
-    state: Mutex<State>,
-}
-
-#[derive(Default)]
-struct State {
-    /// The streams that are being written or restored.
-    in_use: Vec<String>,
-    /// The leader's snapshot that is arriving, and its stored parts.
-    download: Option<(EntryId, Manifest)>,
-    sending: BTreeMap<NodeId, UnsentPart>,
-    /// The files that wait for their removal.
-    garbage: Vec<String>,
-    /// How many sweeps in a row found the previous one's garbage still there.
-    sweeps_behind: u32,
-    /// The last sweep found no file, and none was written since.
-    is_empty: bool,
-}
-
-/// The rest of the part from which a follower was last sent a chunk. It saves reading that part again.
-struct UnsentPart {
-    /// The snapshot's last entry.
-    last: EntryId,
-    offset: u64,
-    rest: Bytes,
-}
-
-impl Files {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Snapshots {
     pub(crate) fn new(store: Option<Arc<dyn SnapshotFiles>>, boot: BootId, part_bytes: usize) -> Self {
         let files = store.map(|store| {
@@ -84,11 +49,15 @@ impl Snapshots {
     ///
     /// [`ApplyError`] if the storage or the state machine fails.
     pub fn write(&self, view: SnapshotView) -> Result<Input, ApplyError> {
-        self.write_paced(view, |store_part| store_part())
+        self.write_with(view, |splitter, store| splitter.run(store))
     }
 
-    /// Like [`write`](Self::write), but stores each part other than the last through `pace`.
-    pub(crate) fn write_paced(&self, view: SnapshotView, pace: Pace) -> Result<Input, ApplyError> {
+    /// Like [`write`](Self::write), but `split` decides where and when the parts before the last are stored.
+    pub(crate) fn write_with(
+        &self,
+        view: SnapshotView,
+        split: impl FnOnce(Splitter, PartSink<'_>) -> std::io::Result<Vec<u8>>,
+    ) -> Result<Input, ApplyError> {
         let files = self.files_for(&view);
         let SnapshotView { last, writer, .. } = view;
         let inline = |data: Bytes| done(Completion::Taken { last, bytes: data.len() as u64, data });
@@ -97,24 +66,25 @@ impl Snapshots {
         };
         // A snapshot that is written again must not overwrite the parts that the old manifest names.
         let name = self.boot.get() ^ files.written.fetch_add(1, Ordering::Relaxed).rotate_right(16);
-        let parts = Parts::new(files, Manifest::new(format!("w{name:x}.{:x}", last.index)));
-        let mut out =
-            PartWriter { parts, part_bytes: self.part_bytes, pace, buffer: Vec::new(), failure: None };
-        let written = writer.write_to(&mut out);
+        let mut parts = Parts::new(files, Manifest::new(format!("w{name:x}.{:x}", last.index)));
+        let mut stored = Ok(());
+        let written = split(Splitter { writer, part_bytes: self.part_bytes }, &mut |part| {
+            stored = parts.append(&part);
+            stored.is_ok()
+        });
         // A storage failure is the cause of the writer's error, and must not pass if the writer ignored it.
-        if let Some(failure) = out.failure.take() {
-            return Err(failure.into());
+        stored?;
+        let last_part = match written {
+            Ok(part) => part,
+            Err(error) => return writer_failed(error),
+        };
+        if parts.manifest.len() == 0 {
+            return Ok(inline(last_part.into()));
         }
-        if let Err(error) = written {
-            return writer_failed(error);
-        }
-        if out.parts.manifest.len() == 0 {
-            return Ok(inline(out.buffer.into()));
-        }
-        out.store_part()?;
-        out.parts.manifest.save(out.parts.store()?.as_ref(), last)?;
+        parts.append(&last_part)?;
+        parts.manifest.save(parts.store()?.as_ref(), last)?;
         files.lock().is_empty = false;
-        Ok(done(Completion::Taken { last, data: IN_FILES, bytes: out.parts.manifest.len() }))
+        Ok(done(Completion::Taken { last, data: IN_FILES, bytes: parts.manifest.len() }))
     }
 
     /// Whether [`write`](Self::write) has nothing to serialize or store.
@@ -206,7 +176,7 @@ impl Snapshots {
     ) -> Result<Input, StorageError> {
         let Some((files, manifest)) = self.manifest(meta.last)? else {
             let Some(Snapshot { meta, data }) = whole(storage, meta.last)? else {
-                return Ok(done(Completion::NoData));
+                return Ok(done(Completion::NoData(to)));
             };
             let total = data.len() as u64;
             let offset = offset.min(data.len() as u64);

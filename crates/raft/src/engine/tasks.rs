@@ -66,8 +66,8 @@ pub(crate) enum Completion {
         last: EntryId,
         size_bytes: Option<u64>,
     },
-    /// The stored snapshot has no data to send, because the database stands in for it.
-    NoData,
+    /// The stored snapshot has no data to send to this peer, because the database stands in for it.
+    NoData(NodeId),
     /// This many bytes of the leader's snapshot are durable.
     Stored(Download, u64),
     /// Whether [`Task::BackUpState`] has succeeded.

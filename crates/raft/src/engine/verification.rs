@@ -5,6 +5,7 @@
 //! repeated.
 
 mod dispute;
+mod effects;
 mod refusal;
 mod requests;
 mod resolution;
@@ -16,14 +17,14 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, StoreId, Time};
 
-use self::refusal::record_dispute;
+use self::effects::{broadcast, record_dispute};
 use self::resolution::{RequestedBackup, Resolution};
 pub(super) use self::round::digest_tag;
 use self::round::{Digest, Round, Verdict, have_same_hash};
 use self::startup::Startup;
 use super::consensus::State;
 use super::consensus::applying::Applying;
-use super::consensus::replication::Progress;
+use super::consensus::state::Progress;
 use super::repair::{Repairs, report_lifetime};
 use super::sleep::Sleep;
 use super::{Event, Output};
@@ -464,12 +465,6 @@ impl Verification {
         self.has_digest
             && state.config.divergence_check_interval.is_some()
             && state.log.committed_configuration().revision.is_some()
-    }
-}
-
-fn broadcast(state: &mut State, control: &Control) {
-    for node in state.peers() {
-        state.send_control(node, control.clone());
     }
 }
 

@@ -1,10 +1,10 @@
-//! Application versions. Members report theirs in their hellos, and the leader commits what all support. It
-//! also moves a log of format 2.0, which has no versions, to format 2.1.
+//! Application versions. Members report theirs in their hellos, and the leader commits what all support.
 
 mod trial;
 
 use quorate_core::{NodeId, Time};
 
+use super::compat::format_2_0;
 use super::consensus::State;
 use crate::types::entry::Index;
 use crate::types::envelope::Hello;
@@ -102,13 +102,9 @@ impl Versions {
 
     /// Whether this node supports more than the cluster has.
     pub(super) fn is_ahead_of_cluster(&self, state: &State) -> bool {
-        let current = state.configuration();
-        match current.revision {
-            Some(revision) => {
-                self.application_version > revision.application && !state.config.withholds_version
-            }
-            None => current.has_instance(),
-        }
+        let revision = state.configuration().revision;
+        let is_newer = revision.is_some_and(|revision| self.application_version > revision.application);
+        (is_newer && !state.config.withholds_version) || format_2_0::needs_revision(state)
     }
 
     /// On a leader: the lowest version among the members, if all have just reported theirs.
@@ -134,11 +130,10 @@ impl Versions {
         let is_held = state.config.manual_version_commit || is_regrowing(state);
         let allowed = if is_held { self.state_version } else { u32::MAX };
         let supported = self.supported(state).map(|version| version.min(allowed));
-        let Some(revision) = current.revision else {
-            // Proposals wait for format 2.1, so a member that is down must not hold it up.
-            let first = Revision { since: state.log.last() + 1, application: supported.unwrap_or(0) };
+        if let Some(first) = format_2_0::first_revision(state, supported) {
             return Some(with_revision(current, first));
-        };
+        }
+        let revision = current.revision?;
         let application = supported.filter(|version| *version > revision.application)?;
         let next = with_revision(current, Revision { application, ..revision });
         (next.stored_bytes_max() <= state.config.configuration_bytes_max).then_some(next)

@@ -3,7 +3,7 @@
 //! Generic code is compiled again for each state machine type, in the user's crate. So [`Node`](super::Node)
 //! only converts commands, responses and reads, and leaves the work to [`AnyNode`], which is compiled once.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -20,7 +20,6 @@ use super::feed::buffer::Buffer;
 use super::logging::Origin;
 use super::no_leader::NoLeader;
 use super::read_clock::ReadClock;
-use super::sessions::Sessions;
 use super::stop::{Stop, StopReason};
 #[cfg(feature = "typed")]
 use super::typed_state::TypedState;
@@ -61,6 +60,16 @@ pub(crate) struct AnyNode {
     #[cfg(feature = "typed")]
     pub(crate) typed: TypedState,
     pub(super) _claim: StorageClaim,
+}
+
+/// What a node needs to open sessions.
+pub(super) struct Sessions {
+    pub(super) has_codec: bool,
+    /// The upper half of this process's session IDs.
+    pub(super) prefix: u64,
+    pub(super) opened: AtomicU64,
+    pub(super) timeout: Duration,
+    pub(super) max: u64,
 }
 
 impl AnyNode {

@@ -11,6 +11,7 @@
 
 mod applier;
 mod disk;
+mod disk_job;
 mod diverged;
 mod integrity;
 #[cfg(feature = "metrics")]
@@ -33,7 +34,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use self::disk::DiskJob;
+use self::disk_job::DiskJob;
 use self::observer::Observer;
 use self::seed::{FailureNotice, SeedRequest};
 pub(crate) use self::start::{Opened, start};

@@ -4,9 +4,7 @@
 use quorate_core::NodeId;
 use tracing::Span;
 
-use super::Node;
 use crate::types::config::Config;
-use crate::types::state_machine::StateMachine;
 
 /// The fields that each log line of a node starts with.
 #[derive(Clone, Debug)]
@@ -37,14 +35,6 @@ impl Config {
     #[doc(hidden)]
     pub fn log_span(&self) -> Span {
         Origin::of(self).span()
-    }
-}
-
-impl<S: StateMachine> Node<S> {
-    /// As [`Config::log_span`].
-    #[doc(hidden)]
-    pub fn log_span(&self) -> Span {
-        self.any.origin.span()
     }
 }
 

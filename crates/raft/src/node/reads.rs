@@ -4,14 +4,18 @@ use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::PoisonError;
 
+use futures_util::FutureExt;
 use quorate_driver::Error as DriverError;
 use tokio::sync::oneshot;
 
+use super::proposals::answer;
+use super::read_clock::Applied;
 use super::{AnyNode, Node};
-use crate::engine::ReadLevel;
+use crate::engine::{Proposal, ReadLevel};
 use crate::node::driver::{ReadJob, Request};
-use crate::types::error::ReadError;
+use crate::types::error::{ProposeError, ReadError};
 use crate::types::read_token::ReadToken;
+use crate::types::session_id::SessionId;
 use crate::types::state_machine::{QueryContext, StateMachine};
 
 /// # Reads
@@ -293,6 +297,29 @@ enum ReadKind {
     AtLevel(ReadLevel),
     Local,
     Inspection,
+}
+
+impl AnyNode {
+    /// Returns once this node has applied an entry with the leader's current time.
+    async fn advance_clock(&self) -> Result<(), ReadError> {
+        self.read_clock.join_or(|| self.propose_tick()).await
+    }
+
+    fn propose_tick(&self) -> Applied {
+        // Closing a session that does not exist changes only the clocks.
+        let pending = self.enqueue(Proposal::CloseSession(SessionId::from(0)).into(), None);
+        let applied = async move {
+            match answer(pending).await {
+                Ok(_) => Ok(()),
+                Err(ProposeError::Overloaded(_)) => Err(ReadError::Overloaded),
+                Err(ProposeError::Quarantined) => Err(ReadError::Quarantined),
+                Err(ProposeError::Disputed) => Err(ReadError::Disputed),
+                Err(ProposeError::NotRunning | ProposeError::Stopped) => Err(ReadError::Stopped),
+                Err(_) => Err(ReadError::TimedOut),
+            }
+        };
+        applied.boxed().shared()
+    }
 }
 
 impl From<Option<ReadLevel>> for ReadKind {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_core::{Backoff, Outcome};
@@ -157,16 +157,6 @@ impl Retries {
         sleep(self.backoff.next_pause()).await;
         true
     }
-}
-
-/// What a node needs to open sessions.
-pub(super) struct Sessions {
-    pub(super) has_codec: bool,
-    /// The upper half of this process's session IDs.
-    pub(super) prefix: u64,
-    pub(super) opened: AtomicU64,
-    pub(super) timeout: Duration,
-    pub(super) max: u64,
 }
 
 /// A client session: it retries a command until it has an answer, and the cluster applies the command once.

@@ -14,12 +14,12 @@ use quorate_transport::Transport;
 use tokio::task::spawn_blocking;
 
 use self::effective_config::{check_first_configuration, fit_to_environment};
+use super::any::Sessions;
 use super::driver::seed::{self, Seeding};
 use super::driver::{self, Opened, ReadLimit};
 use super::links::{Links, TransportGroups, TransportLinks, addresses};
 use super::logging::{Origin, log};
 use super::read_clock::ReadClock;
-use super::sessions::Sessions;
 use super::stop::{self, StopReason};
 #[cfg(feature = "typed")]
 use super::typed_state::TypedState;

@@ -206,7 +206,8 @@ pub struct Config {
     pub apply_bytes_max: usize,
 
     /// The node takes a snapshot and compacts its log after this many bytes of entries, or after the size of
-    /// the last snapshot if that is larger. Default 64 MiB.
+    /// the last snapshot if that is larger. For a state in memory of 1 MiB or more, each member starts about
+    /// 5 % earlier than the voter with the next lower ID, so that they take turns. Default 64 MiB.
     #[doc(alias = "log compaction")]
     pub snapshot_after_bytes: u64,
     /// The node also takes a snapshot after this many entries, if they are larger than the last snapshot. The
@@ -228,8 +229,8 @@ pub struct Config {
     #[doc(alias = "log retention")]
     pub snapshot_keep_bytes: Option<u64>,
     /// The size in bytes of the files in which a large snapshot is stored. An interrupted download resumes
-    /// after the last complete one. Each costs two syncs, and that much memory while it is in use. Default 4
-    /// MiB.
+    /// after the last complete one. Each costs two syncs, and two of them are in memory while a snapshot is
+    /// written. Default 4 MiB.
     pub snapshot_part_bytes: usize,
     /// The size of a snapshot chunk, in bytes. Default 256 KiB.
     pub snapshot_chunk_bytes: usize,

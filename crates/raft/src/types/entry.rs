@@ -10,6 +10,9 @@ use quorate_core::text::pad;
 /// An election term, which has at most one leader (Raft, section 5.1). Zero precedes the first election.
 pub type Term = u64;
 
+/// Messages with this term or a higher one are refused, so that incrementing a term cannot overflow.
+pub(crate) const TERM_MAX: Term = Term::MAX / 2;
+
 /// A position in the log, counted from one. Zero is before the first entry.
 pub type Index = u64;
 

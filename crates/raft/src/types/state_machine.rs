@@ -4,6 +4,7 @@ mod checkpoint;
 mod codec;
 mod context;
 mod deadlines;
+mod error;
 mod flush;
 #[doc(hidden)]
 pub mod hooks;
@@ -26,6 +27,7 @@ pub use self::checkpoint::Checkpoint;
 pub use self::codec::ResponseCodec;
 pub use self::context::ApplyContext;
 pub(crate) use self::context::{APPLYING, nanos, unix_nanos};
+pub use self::error::{CommandError, RestoreError};
 pub use self::flush::Flush;
 use self::hooks::{CommandHooks, MachineHooks};
 pub use self::on_disk::{DiskStateMachine, OnDisk};
@@ -251,24 +253,5 @@ impl Command for Bytes {
 
     fn decode(bytes: Bytes) -> Result<Self, CommandError> {
         Ok(bytes)
-    }
-}
-
-/// A command failed to encode or decode.
-///
-/// A node stops at a committed command that it cannot decode, because skipping it would make replicas
-/// diverge.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid command: {0}")]
-pub struct CommandError(pub String);
-
-/// The state machine cannot read a snapshot. The node stops.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("cannot restore the snapshot: {0}")]
-pub struct RestoreError(pub String);
-
-impl From<io::Error> for RestoreError {
-    fn from(error: io::Error) -> Self {
-        Self(error.to_string())
     }
 }

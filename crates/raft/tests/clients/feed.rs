@@ -116,3 +116,26 @@ async fn a_subscriber_that_is_far_behind_misses_nothing_and_delays_no_other() {
     assert!(all.into_iter().eq(1..=20_002) && even.into_iter().eq((2..=20_002).step_by(2)));
     assert_eq!(through(&mut current, 20_001).await, [20_001]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_subscription_that_follows_another_joins_the_shared_poll_without_a_pause() {
+    let mut cluster = CounterService::formed(|_, _| {}).await;
+    let client = cluster.client(100);
+    let mut quiet = client.subscribe(0).with_keys("other");
+    quiet.start();
+    let mut from = 0;
+    for total in 1..=10 {
+        let mut next = client.subscribe(from).with_keys(if total % 2 == 0 { "even" } else { "odd" });
+        next.start();
+        sleep(SECOND / 1000).await;
+        client.propose(1).await.unwrap();
+        let committed = tokio::time::Instant::now();
+        let batch = next.next().await.unwrap();
+        assert_eq!(batch.events, [total]);
+        // The clock is paused, so only timers count.
+        assert!(committed.elapsed() < SECOND / 200, "{:?} for {total}", committed.elapsed());
+        from = batch.index + 1;
+        drop(next);
+        sleep(SECOND / 1000).await;
+    }
+}

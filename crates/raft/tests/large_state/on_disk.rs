@@ -17,6 +17,7 @@ use tempfile::TempDir;
 use self::store::Store;
 use super::{parts, small_parts};
 use crate::conversion::{Commands, convert, format_1_entries, format_1_group};
+use crate::driver::cluster::soon;
 use crate::group::Group;
 
 type Stores = Group<OnDisk<Store>>;
@@ -78,6 +79,23 @@ async fn an_empty_node_gets_a_copy_that_is_made_for_it() {
         assert_eq!(parts(&group.disks[&id]), [""; 0], "the next compaction removes the copy");
     }
     assert!(holds(&group, 3, 70).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_is_sent_as_soon_as_it_is_made() {
+    let (mut group, directory) = stores(small_parts, 30).await;
+    group.stop(3).await;
+    group.disks.remove(&3);
+    group.start(3, store(&directory, "new")).await.unwrap();
+    soon(async {
+        while parts(&group.disks[&1]).is_empty() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    })
+    .await;
+    // The first loss check would come after 150 ms.
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    assert!(group[3].status().applied >= 30);
 }
 
 #[tokio::test(start_paused = true)]

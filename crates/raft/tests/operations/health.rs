@@ -185,3 +185,15 @@ async fn a_spare_that_returns_beside_a_dead_voter_is_healthy_only_once_it_votes(
     cluster.all_healthy().await;
     assert!(cluster.nodes[&4].status().voter);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_is_added_as_soon_as_it_asks() {
+    let (mut cluster, _) = SeededGroup::formed(&[]).await;
+    // The nodes start at different points of the leader's interval.
+    for id in 5..=7_u64 {
+        cluster.start(id, id, Memory::new(u128::from(id))).await;
+        sleep(SECOND / 5).await;
+        assert!(cluster.nodes[&1].local_members().await.unwrap().get(id).is_some(), "node {id}");
+        sleep(SECOND / 3).await;
+    }
+}

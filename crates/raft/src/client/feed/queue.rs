@@ -9,7 +9,8 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::FeedError;
 use crate::node::feed::Keys;
-use crate::node::feed::buffer::{Cursor, Events, Page, RECORD_OVERHEAD_BYTES};
+use crate::node::feed::buffer::{Cursor, Events, Page};
+use crate::node::feed::emitted::RECORD_OVERHEAD_BYTES;
 use crate::types::entry::Index;
 use crate::types::read_token::ReadToken;
 

@@ -114,9 +114,11 @@ impl Stream {
     /// Polls until the last queue has left, which closes `joins`.
     ///
     /// A new queue interrupts a poll that waits. The next poll does not wait, so a series of joins starves no
-    /// queue.
+    /// queue. The interruption comes at once, unless the last poll that waited was interrupted too, and no
+    /// event has arrived since.
     async fn run(mut self) {
         let mut waits = false;
+        let mut was_interrupted = false;
         loop {
             self.queues.append(&mut self.joined);
             self.queues.extend(std::iter::from_fn(|| self.joins.try_recv().ok()));
@@ -135,7 +137,9 @@ impl Stream {
                         joined.retain(|queue| queue.strong_count() > 0);
                         joined.push(joins.recv().await?);
                     }
-                    sleep_until(start + POLL_TIME_MIN).await;
+                    if was_interrupted {
+                        sleep_until(start + POLL_TIME_MIN).await;
+                    }
                     Some(())
                 };
                 match select(pin!(streams.poll(cursor, keys, waits)), pin!(interruption)).await {
@@ -146,6 +150,10 @@ impl Stream {
                     Either::Right((None, _)) => return,
                 }
             };
+            let has_events = matches!(&result, Some(Ok((Page::Events(page), _))) if !page.items.is_empty());
+            if waits || has_events {
+                was_interrupted = result.is_none();
+            }
             waits = result.is_some() && self.kind != Kind::Behind;
             if let Some(result) = result {
                 self.deliver(&result);
@@ -244,7 +252,7 @@ impl Drop for Stream {
 
 /// Bounds the size of a request, and the work of matching an event.
 const QUEUES_MAX: usize = 256;
-/// Spaces the interruptions, because a server may not learn that a poll was cancelled.
+/// Spaces the interruptions of a series, because a server may not learn that a poll was cancelled.
 const POLL_TIME_MIN: Duration = Duration::from_millis(10);
 /// The longest wait of a poll of a member's own buffer.
 const MEMBER_WAIT: Duration = Duration::from_secs(3600);

@@ -8,8 +8,8 @@ use quorate_driver::handle::{Handle, Replicated};
 use quorate_transport::Access;
 use tokio::sync::Semaphore;
 
-use super::Caller;
 use super::backup::Downloads;
+use super::caller::Caller;
 use super::readiness::caught_up;
 use crate::client::admin::messages::{AdminRequest, Health, MemberList, encode};
 use crate::client::protocol::{Code, Failure};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_core::Schema;
 use quorate_transport::Access;
 
-use super::Caller;
+use super::caller::Caller;
 use crate::client::Service;
 use crate::client::protocol::{Code, Failure};
 use crate::engine::Slot;

@@ -10,8 +10,9 @@ use quorate_core::{NodeId, Outcome};
 use quorate_transport::Transport;
 
 use super::administration::Administration;
+use super::application::Application;
+use super::caller::Caller;
 use super::readiness::ready;
-use super::{Application, Caller, URGENT_BYTES_MAX};
 use crate::client::Consistency;
 use crate::client::admin::messages::{self, AdminRequest, MemberList};
 use crate::client::protocol::{self, Code, Failure, OpenedSession, POLL_WAIT, Reply, Request};
@@ -292,3 +293,6 @@ impl From<ReadError> for Failure {
 
 /// The most sessions that one request closes. The others expire.
 const CLOSED_MAX: usize = 1024;
+
+/// An urgent command does not count against `bytes_max`, so a larger one is ordinary.
+pub(super) const URGENT_BYTES_MAX: usize = 4 << 10;

@@ -8,13 +8,17 @@ use std::sync::Arc;
 use quorate_core::StoreId;
 use quorate_core::schema::Dropped;
 
+use super::error::ApplyError;
+use super::framing;
 use super::machine::AnyMachine;
 use super::poison::Poison;
 use super::replicated::{ApplyState, configuration};
+use super::results::SnapshotView;
 #[cfg(feature = "driver")]
-use super::{Answers, Committed, Slot};
-use super::{ApplyError, SnapshotView, framing};
+use super::slot::{Answers, Slot};
 use crate::engine::compat::{format_1, replay};
+#[cfg(feature = "driver")]
+use crate::engine::interface::Committed;
 use crate::engine::tasks::{Completion, SnapshotDone};
 use crate::engine::verification::digest_tag;
 use crate::engine::{Input, SnapshotReader};

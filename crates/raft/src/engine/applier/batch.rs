@@ -4,9 +4,12 @@
 use bytes::Bytes;
 use quorate_core::schema::Dropped;
 
+use super::error::ApplyError;
 use super::machine::TypedMachine;
 use super::replicated::{ApplyState, RequestId, Step};
-use super::{Answer, ApplyError};
+use super::results::Answer;
+#[cfg(feature = "driver")]
+use super::slot::{Answers, Slot};
 use crate::engine::compat::bincode;
 use crate::engine::interface::Committed;
 use crate::types::entry::{EntryId, EntryPayload};
@@ -29,11 +32,11 @@ pub(super) fn apply_to_slots<S: StateMachine>(
     machine: &mut dyn TypedMachine<S>,
     state: &mut ApplyState,
     batch: Vec<Committed>,
-    mut slots: Vec<Option<super::Slot>>,
-) -> Result<super::Answers, ApplyError> {
-    let decoded = super::Slot::take_commands::<S::Command, S::Response>(&mut slots);
+    mut slots: Vec<Option<Slot>>,
+) -> Result<Answers, ApplyError> {
+    let decoded = Slot::take_commands::<S::Command, S::Response>(&mut slots);
     let answers = apply(machine, state, batch, decoded)?;
-    Ok(super::Slot::fill::<S::Command, S::Response>(slots, answers))
+    Ok(Slot::fill::<S::Command, S::Response>(slots, answers))
 }
 
 /// `decoded` has an item for each [`EntryPayload::Command`], or is empty. The commands that it lacks are

@@ -9,10 +9,10 @@ use std::io::{self, Read, Write};
 use bytes::{BufMut, BytesMut};
 use quorate_core::schema::Author;
 
+use crate::engine::compat::format_2_0;
 use crate::storage::streams::MAGIC;
 use crate::types::state_machine::SnapshotWriter;
 use crate::types::state_machine::ledger::Ledger;
-use crate::types::wire::reader::Reader;
 
 pub(super) fn frame(mut ledger: Ledger, state: SnapshotWriter) -> SnapshotWriter {
     if let (Some(author), Some(_)) = (state.author(), ledger.application) {
@@ -46,7 +46,7 @@ pub(super) fn read_header(snapshot: &mut dyn Read) -> io::Result<Header> {
     let mut encoded = Vec::new();
     snapshot.read_exact(&mut length)?;
     snapshot.take(u64::from_le_bytes(length)).read_to_end(&mut encoded)?;
-    let mut ledger = Ledger::decode(&mut Reader::new(encoded.into())).map_err(io::Error::other)?;
+    let mut ledger = format_2_0::decode_ledger(encoded.into()).map_err(io::Error::other)?;
     let author = ledger.take_author().map(|bytes| Author::from_bytes(&bytes));
     let author = author.transpose().map_err(io::Error::other)?;
     Ok(Header { ledger, author, first: Vec::new() })
@@ -70,7 +70,7 @@ impl Framed<'_> {
         if !ledger.is_empty() || first == MAGIC {
             let mut header = MAGIC.to_vec();
             let mut encoded = BytesMut::new();
-            ledger.encode(&mut encoded);
+            format_2_0::encode_ledger(&ledger, &mut encoded, Ledger::encode);
             header.put_u64_le(encoded.len() as u64);
             self.out.write_all(&header)?;
             self.out.write_all(&encoded)?;

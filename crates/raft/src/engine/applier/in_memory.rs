@@ -8,7 +8,13 @@ use quorate_core::schema::Dropped;
 
 use super::error::ApplyError;
 use super::machine::{AnyMachine, TypedMachine};
+#[cfg(feature = "driver")]
+use super::replicated::ApplyState;
+#[cfg(feature = "driver")]
+use super::slot::{Answers, Slot};
 use crate::engine::compat::bincode::convert_responses;
+#[cfg(feature = "driver")]
+use crate::engine::interface::Committed;
 use crate::engine::panics::caught;
 use crate::types::entry::Index;
 use crate::types::state_machine::interceptor::Interceptor;
@@ -51,10 +57,10 @@ impl<S: StateMachine> AnyMachine for InMemory<S> {
     #[cfg(feature = "driver")]
     fn apply_to_slots(
         &mut self,
-        state: &mut super::ApplyState,
-        batch: Vec<super::Committed>,
-        slots: Vec<Option<super::Slot>>,
-    ) -> Result<super::Answers, ApplyError> {
+        state: &mut ApplyState,
+        batch: Vec<Committed>,
+        slots: Vec<Option<Slot>>,
+    ) -> Result<Answers, ApplyError> {
         super::batch::apply_to_slots(self, state, batch, slots)
     }
 

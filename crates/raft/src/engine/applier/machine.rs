@@ -11,6 +11,12 @@ use std::path::PathBuf;
 use quorate_core::schema::Dropped;
 
 use super::error::ApplyError;
+#[cfg(feature = "driver")]
+use super::replicated::ApplyState;
+#[cfg(feature = "driver")]
+use super::slot::{Answers, Slot};
+#[cfg(feature = "driver")]
+use crate::engine::interface::Committed;
 use crate::types::entry::Index;
 use crate::types::state_machine::ledger::Ledger;
 use crate::types::state_machine::{
@@ -27,10 +33,10 @@ pub(crate) trait AnyMachine: Send + Sync {
     #[cfg(feature = "driver")]
     fn apply_to_slots(
         &mut self,
-        state: &mut super::ApplyState,
-        batch: Vec<super::Committed>,
-        slots: Vec<Option<super::Slot>>,
-    ) -> Result<super::Answers, ApplyError>;
+        state: &mut ApplyState,
+        batch: Vec<Committed>,
+        slots: Vec<Option<Slot>>,
+    ) -> Result<Answers, ApplyError>;
     fn digest(&mut self) -> io::Result<Option<u64>>;
     /// The state at this moment.
     fn snapshot(&mut self) -> io::Result<SnapshotWriter>;

@@ -2,9 +2,10 @@
 
 use std::ops::RangeInclusive;
 
-use super::AnyApplier;
+use super::any::AnyApplier;
+use super::error::ApplyError;
 use super::machine::AnyMachine;
-use super::{ApplyError, ApplyState};
+use super::replicated::ApplyState;
 use crate::engine::panics::caught;
 use crate::types::entry::Index;
 

@@ -2,7 +2,7 @@
 
 use std::any::Any;
 
-use super::Answer;
+use super::results::Answer;
 use crate::engine::panics::caught;
 
 /// Travels from a caller to the state machine with the decoded command, and back with the response.

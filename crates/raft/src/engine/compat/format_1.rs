@@ -14,7 +14,7 @@ use quorate_core::{Fingerprint, StoreId};
 #[cfg(feature = "driver")]
 pub use self::conversion::{Conversion, ConvertError, convert_format_1};
 use crate::storage::{Recovered, Standing};
-use crate::types::identity::Identity;
+use crate::types::identity::{Identity, Instance};
 use crate::types::membership::Configuration;
 use crate::types::state_machine::Checkpoint;
 
@@ -46,4 +46,14 @@ pub(crate) fn bind(checkpoint: &mut Checkpoint, store: StoreId) -> bool {
         checkpoint.log = log;
     }
     checkpoint.log == log
+}
+
+/// What a stored checkpoint belongs to: its instance or, if it has none, the storage that [`bind`] gave it.
+pub(crate) fn encode_origin(checkpoint: &Checkpoint) -> u64 {
+    checkpoint.instance.map_or(checkpoint.log, |instance| instance.0.get())
+}
+
+/// A checkpoint's instance, which is odd, and its storage, which is even.
+pub(crate) fn decode_origin(origin: u64) -> (Option<Instance>, u64) {
+    if origin % 2 == 1 { (Instance::decode(origin), 0) } else { (None, origin) }
 }

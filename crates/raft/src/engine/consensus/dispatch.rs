@@ -5,7 +5,8 @@ use quorate_core::{NodeId, StoreId};
 use super::election::{Campaign, VoteRequest};
 use super::replication::{self, Chunk, follower};
 use super::state::Flags;
-use super::{Consensus, Hooks, State, TERM_MAX};
+use super::{Consensus, Hooks, State};
+use crate::types::entry::TERM_MAX;
 use crate::types::envelope::{Header, Pulse};
 use crate::types::message::{Message, Payload};
 

@@ -20,12 +20,11 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, StoreId, Time};
 
-use super::TERM_MAX;
 use super::bootstrap;
 use super::lease::Grant;
 use super::state::{Flags, Role, State};
 use crate::engine::RoleKind;
-use crate::types::entry::{EntryId, Index, Term};
+use crate::types::entry::{EntryId, Index, TERM_MAX, Term};
 use crate::types::message::Payload;
 
 #[derive(Clone, Debug)]
@@ -149,7 +148,12 @@ impl Election {
         self.reset_timer(state);
         if campaigns_at_once(state) {
             // The other voters may not have started yet.
-            self.deadline = state.now + state.config.heartbeat_interval;
+            let mut pause = state.config.heartbeat_interval;
+            if state.config.campaigns_first {
+                // They are about to start, and calls wait for this election.
+                pause = (pause / ATTEMPTS_PER_HEARTBEAT).max(Duration::from_millis(1));
+            }
+            self.deadline = state.now + pause;
         }
         true
     }
@@ -370,3 +374,6 @@ fn can_be_elected(state: &State) -> bool {
         || (latest.version > log.commit() && state.has_vote_in(log.configuration_at(latest.version - 1)))
         || bootstrap::is_allowed(state)
 }
+
+/// How often the chosen leader of a new group asks for pre-votes in each heartbeat interval.
+const ATTEMPTS_PER_HEARTBEAT: u32 = 8;

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use quorate_core::{NodeId, Time};
 
 use crate::engine::consensus::State;
-use crate::engine::consensus::replication::{Leadership, Progress};
+use crate::engine::consensus::state::{Leadership, Progress};
 use crate::types::entry::{EntryPayload, Index};
 use crate::types::envelope::Control;
 

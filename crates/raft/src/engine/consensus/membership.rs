@@ -15,7 +15,7 @@
 use quorate_core::NodeId;
 
 use super::leader_transfer::LeaderTransfer;
-use super::replication::{Leadership, Progress};
+use super::state::{Leadership, Progress};
 use super::{Hooks, State};
 use crate::types::entry::EntryPayload;
 use crate::types::membership::{Configuration, Report};

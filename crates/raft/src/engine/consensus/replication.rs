@@ -10,10 +10,7 @@
 mod append;
 mod backlog;
 pub(crate) mod follower;
-mod leadership;
-mod progress;
 mod snapshot;
-mod transfer;
 
 use std::hash::{Hash, Hasher};
 
@@ -21,21 +18,18 @@ use quorate_core::{NodeId, StoreId, Time};
 
 pub(crate) use self::append::{entries_loaded, flush_appends};
 use self::backlog::Backlog;
-pub(crate) use self::leadership::Leadership;
-use self::progress::Mode;
-pub(crate) use self::progress::Progress;
 pub(crate) use self::snapshot::{
-    Chunk, chunk_loaded, rebuild_requested, resume_snapshots, snapshot_window_received,
+    Chunk, chunk_loaded, chunk_missing, rebuild_requested, resume_snapshots, snapshot_window_received,
 };
-use super::state::{Flags, State};
+use super::state::{Flags, Mode, Progress, State};
 use super::{Hooks, lease};
 use crate::engine::{Event, Priority};
 use crate::types::entry::{EntryId, Index};
 use crate::types::envelope::Pulse;
 use crate::types::message::{Payload, SnapshotProgress};
 
-/// The leader's replication state for one term. This module also maintains the [`Leadership`] in the shared
-/// state.
+/// The leader's replication state for one term. This module also maintains the
+/// [`Leadership`](super::state::Leadership) in the shared state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Replication {
     heartbeat_deadline: Time,

@@ -5,17 +5,19 @@
 
 pub(crate) mod compaction;
 mod download;
+mod files;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
 
 use self::compaction::Compaction;
 use self::download::{Incoming, Received};
+use self::files::sweep_files;
 use super::applying::Applying;
 use super::replication::Chunk;
 use super::{Hooks, State};
 use crate::engine::interface::CALLS_MAX;
-use crate::engine::tasks::{Download, Task};
+use crate::engine::tasks::Download;
 use crate::engine::{Committed, Event, Output};
 use crate::types::entry::{EntryId, Index};
 use crate::types::error::AdminError;
@@ -198,12 +200,5 @@ impl Snapshotting {
 
     pub(super) fn term_changed(&mut self) {
         self.incoming = Incoming::default();
-    }
-}
-
-/// Removes the files of older snapshots, once the newest is durable.
-fn sweep_files(state: &mut State) {
-    if state.driver.has_snapshot_files {
-        state.outbox.push_after_sync(Task::Sweep(state.log.snapshot().index).into());
     }
 }

@@ -5,9 +5,12 @@
 //! a term, vote, truncate the log or install a snapshot.
 
 mod contacts;
+mod leadership;
 mod log;
 mod messages;
 mod outbox;
+mod progress;
+mod transfer;
 
 use std::hash::{Hash, Hasher};
 
@@ -15,10 +18,13 @@ use bytes::Bytes;
 use quorate_core::{BootId, Fingerprint, NodeId, Rng, StoreId, Time};
 
 use self::contacts::{Contacts, Problems};
+pub(crate) use self::leadership::Leadership;
 use self::log::LogView;
 pub(crate) use self::messages::Flags;
 use self::outbox::Outbox;
-use super::replication::Leadership;
+pub(crate) use self::progress::Progress;
+pub(super) use self::progress::{Mode, Rebuild};
+pub(super) use self::transfer::Transfer;
 use crate::engine::{Event, Output, RoleKind};
 use crate::storage::{HardState, Recovered, Snapshot, SnapshotMeta, StorageError, WriteId};
 use crate::types::config::Config;

@@ -7,11 +7,11 @@ use quorate_core::NodeId;
 
 use super::election::Campaign;
 use super::leader_transfer::LeaderTransfer;
-use super::replication::{Leadership, Replication};
-use super::state::Role;
-use super::{Consensus, Hooks, State, TERM_MAX, bootstrap, membership};
+use super::replication::Replication;
+use super::state::{Leadership, Role};
+use super::{Consensus, Hooks, State, bootstrap, membership};
 use crate::engine::RoleKind;
-use crate::types::entry::{EntryPayload, Index, Term};
+use crate::types::entry::{EntryPayload, Index, TERM_MAX, Term};
 use crate::types::envelope::Pulse;
 
 impl Consensus {

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{NodeId, StoreId};
 
-use super::other_voters;
 use crate::engine::consensus::State;
 use crate::types::entry::{Index, Term};
 use crate::types::envelope::Obstacle;
@@ -117,4 +116,15 @@ impl Survey {
             .max_by_key(|node| unreached(*node).count())?;
         Some((node, unreached(node).next()?))
     }
+}
+
+pub(super) fn other_voters(state: &State) -> BTreeSet<NodeId> {
+    let current = state.configuration();
+    current
+        .voters
+        .keys()
+        .chain(current.outgoing.keys())
+        .copied()
+        .filter(|node| *node != state.node())
+        .collect()
 }

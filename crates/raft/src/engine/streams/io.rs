@@ -1,4 +1,4 @@
-//! Reads and writes a snapshot as a stream, with one part in memory.
+//! Reads and writes a snapshot as a stream, a part at a time.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,9 +6,10 @@ use std::{fmt, io};
 
 use bytes::{Buf, Bytes};
 
-use super::Files;
+use super::files::Files;
 use crate::storage::streams::{Manifest, SnapshotFiles};
 use crate::storage::{SnapshotMeta, StorageError};
+use crate::types::state_machine::SnapshotWriter;
 
 /// A stored snapshot, opened for [`Applier::restore`](crate::engine::Applier::restore).
 pub struct SnapshotReader {
@@ -40,6 +41,11 @@ impl Parts {
             return Err(StorageError::corruption("the snapshot belongs to a corrupt log"));
         }
         Ok(Arc::clone(&self.files.store))
+    }
+
+    pub(super) fn append(&mut self, part: &[u8]) -> Result<(), StorageError> {
+        let store = self.store()?;
+        self.manifest.append(store.as_ref(), part)
     }
 }
 
@@ -91,31 +97,40 @@ impl fmt::Debug for SnapshotReader {
     }
 }
 
-/// Runs the function that stores a part, and may wait afterwards.
-pub(crate) type Pace = fn(&mut dyn FnMut() -> Result<(), StorageError>) -> Result<(), StorageError>;
+/// Takes a part, and returns whether it takes more.
+pub(crate) type PartSink<'a> = &'a mut (dyn FnMut(Vec<u8>) -> bool + Send);
 
-/// Stores a part only when more bytes follow it, so a snapshot of one part stays in `buffer`.
-pub(super) struct PartWriter {
-    pub(super) parts: Parts,
+/// Cuts a view's bytes into parts.
+pub(crate) struct Splitter {
+    pub(super) writer: SnapshotWriter,
     pub(super) part_bytes: usize,
-    pub(super) pace: Pace,
-    pub(super) buffer: Vec<u8>,
-    pub(super) failure: Option<StorageError>,
 }
 
-impl PartWriter {
-    pub(super) fn store_part(&mut self) -> Result<(), StorageError> {
-        self.parts.manifest.append(self.parts.store()?.as_ref(), &self.buffer)?;
-        self.buffer.clear();
-        Ok(())
+impl Splitter {
+    /// Serializes the view. Passes each part other than the last to `sink`, and returns the last.
+    pub(crate) fn run(self, sink: &mut dyn FnMut(Vec<u8>) -> bool) -> io::Result<Vec<u8>> {
+        let mut out = PartWriter { sink, part_bytes: self.part_bytes, buffer: Vec::new(), is_refused: false };
+        self.writer.write_to(&mut out)?;
+        Ok(out.buffer)
     }
 }
 
-impl io::Write for PartWriter {
+/// Passes a part on only when more bytes follow it, so the last stays in `buffer`.
+struct PartWriter<'a> {
+    sink: &'a mut dyn FnMut(Vec<u8>) -> bool,
+    part_bytes: usize,
+    buffer: Vec<u8>,
+    is_refused: bool,
+}
+
+impl io::Write for PartWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.buffer.len() == self.part_bytes && !bytes.is_empty() {
-            let stored = (self.pace)(&mut || self.store_part());
-            stored.map_err(|error| io::Error::other(self.failure.insert(error).clone()))?;
+        if self.buffer.len() == self.part_bytes && !bytes.is_empty() && !self.is_refused {
+            self.is_refused = !(self.sink)(std::mem::take(&mut self.buffer));
+            self.buffer.reserve_exact(self.part_bytes);
+        }
+        if self.is_refused {
+            return Err(io::Error::other("a part of the snapshot was not stored"));
         }
         let count = bytes.len().min(self.part_bytes - self.buffer.len());
         self.buffer.extend_from_slice(&bytes[..count]);

@@ -5,7 +5,8 @@ use quorate_core::{NodeId, StoreId, Time};
 
 use super::Verification;
 use crate::engine::consensus::State;
-use crate::engine::consensus::replication::{self, Leadership, Progress};
+use crate::engine::consensus::replication;
+use crate::engine::consensus::state::{Leadership, Progress};
 use crate::engine::repair::Repairs;
 
 impl Verification {

@@ -10,12 +10,12 @@
 
 use quorate_core::NodeId;
 
+use super::Verification;
+use super::effects::{broadcast, record_dispute};
 use super::round::Round;
-use super::{Verification, broadcast};
 use crate::engine::consensus::State;
 use crate::engine::repair::report_lifetime;
 use crate::types::envelope::{Comparison, Control, Dispute};
-use crate::types::identity::Identity;
 
 impl Verification {
     /// The leader has found a dispute. It repeats the report while its rounds show the difference.
@@ -59,12 +59,5 @@ impl Verification {
         } else {
             Control::Comparison(Comparison::Passed(round.index))
         }
-    }
-}
-
-pub(super) fn record_dispute(state: &mut State, disputed: bool) {
-    if disputed != state.identity().disputed {
-        state.set_identity(Identity { disputed, ..state.identity() });
-        state.dirty = true;
     }
 }

@@ -28,7 +28,8 @@ use super::work::{Job, Quota, Replies};
 use super::{Findings, RaftHost, queue};
 use crate::engine::status::Availability;
 use crate::engine::{Answers, AnyApplier, ApplyError, Committed, Event, Input, Snapshots, Status};
-use crate::node::feed::buffer::{self, Buffer, Emitted};
+use crate::node::feed::buffer::Buffer;
+use crate::node::feed::emitted::{self, Emitted};
 use crate::node::logging::{Origin, log};
 use crate::node::stop::{Stop, StopReason, guarded, panicked};
 use crate::storage::Damage;
@@ -338,7 +339,7 @@ fn applying(
         "each command has a place for its caller"
     );
     let slots = Vec::from_iter(replies.iter_mut().map(|reply| reply.as_mut()?.slot.take()));
-    move |applier: &mut AnyApplier| span.in_scope(|| buffer::collect(|| applier.apply(batch, slots)))
+    move |applier: &mut AnyApplier| span.in_scope(|| emitted::collect(|| applier.apply(batch, slots)))
 }
 
 fn expire(quota: &Quota, replies: &mut [Option<super::Reply>], now: Time) {

@@ -6,32 +6,18 @@
 
 use std::sync::{Arc, Weak};
 
-use quorate_core::NodeId;
 use quorate_driver::{SharedWriter, simulation};
-use tokio::sync::oneshot;
 
 use super::RaftHost;
+use super::disk_job::{Acknowledgement, DiskJob};
 use super::monitor::Monitor;
 use crate::engine::tasks::HealStep;
-use crate::engine::{ApplyError, Input, LoadRequest, SnapshotReader, SnapshotTask, Snapshots};
+use crate::engine::{Input, Snapshots};
 use crate::node::links::Links;
 use crate::node::stop::StopReason;
-use crate::storage::{Damage, Maintenance, SnapshotMeta, Storage, StorageError, Write, WriteId};
+use crate::storage::{Damage, Maintenance, Storage, StorageError, Write, WriteId};
 use crate::types::config::Config;
 use crate::types::entry::Entry;
-use crate::types::envelope::Envelope;
-
-/// A storage operation.
-pub(crate) enum DiskJob {
-    /// A write, and the message to send once it is durable.
-    Write(Write, Option<Acknowledgement>),
-    Load(LoadRequest),
-    Snapshot(SnapshotTask),
-    Restore(SnapshotMeta, oneshot::Sender<Result<SnapshotReader, ApplyError>>),
-    Heal(HealStep),
-}
-
-type Acknowledgement = Box<(NodeId, Envelope)>;
 
 /// Runs storage operations, with group commit.
 pub(super) struct Disk {

@@ -12,85 +12,30 @@ mod finding;
 mod introduction;
 mod leader;
 mod managing;
+mod notice;
+mod request;
+mod shared;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
 
 use futures_util::future::join;
-use quorate_core::NodeId;
 use quorate_driver::Driver;
 use quorate_driver::init::{Enrolment, Key, Service};
 use quorate_transport::Transport;
-use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use self::failure::Failure;
-pub(crate) use self::failure::FailureNotice;
 use self::introduction::Introduction;
+pub(crate) use self::notice::FailureNotice;
+pub(crate) use self::request::SeedRequest;
+use self::shared::SeedState;
+pub(crate) use self::shared::Seeding;
 use super::{RaftHost, Request};
 use crate::engine::status::Availability;
-use crate::engine::{Event, Formation, Overview, Status};
+use crate::engine::{Overview, Status};
 use crate::node::links::{Links, TransportLinks};
 use crate::types::config::Config;
 use crate::types::error::StartError;
-use crate::types::seed::{Disagreement, Seed, WaitReason};
-
-/// What the task asks of the engine's task.
-pub(crate) enum SeedRequest {
-    /// Hands over the task, which ends with the node.
-    Own(JoinHandle<()>, Box<FailureNotice>),
-    Overview(oneshot::Sender<Overview>),
-    Form(Formation),
-    /// All expected processes have answered, and none has a log. It has their number.
-    ClusterMissing(usize),
-    /// Whether a step is [pending](Seeding::pending).
-    Unsettled(bool),
-    Emit(Event),
-}
-
-/// What the task shares with the node's handles and the transport.
-#[derive(Clone)]
-pub(crate) struct Seeding {
-    pub(crate) has_autopilot: bool,
-    interval: Duration,
-    state: Arc<Mutex<SeedState>>,
-}
-
-#[derive(Default)]
-struct SeedState {
-    own: Introduction,
-    /// The latest introduction of each member, and of the other nodes that were heard recently.
-    heard: BTreeMap<NodeId, Heard>,
-    /// The same for the nodes with another cluster's log.
-    foreign: BTreeMap<NodeId, Heard>,
-    /// On a leader: the members whose role is final for now.
-    settled: BTreeSet<NodeId>,
-    doubt: Option<WaitReason>,
-    disagreements: Vec<Disagreement>,
-    /// The addresses at which a process has answered during the latest search, but does not run this group.
-    without_group: BTreeSet<String>,
-    /// Whether this process has been ready in its final role, and cannot have lost that role while it was out
-    /// of touch.
-    is_settled: bool,
-    unready_since: Option<Instant>,
-    /// Whether it has started or settled as a voter. That counts for as long as it has a vote.
-    was_voter: bool,
-    /// Whether the configuration has an address for this node that is not known to be its own.
-    has_moved: bool,
-    /// Whether the leader has no seed, and so records no address.
-    has_unseeded_leader: bool,
-    is_leaving: bool,
-    /// What the engine last got in [`SeedRequest::Unsettled`].
-    reported_unsettled: bool,
-}
-
-/// A peer's latest introduction, and when it arrived.
-struct Heard {
-    at: Instant,
-    introduction: Introduction,
-}
+use crate::types::seed::Seed;
 
 struct Task {
     config: Config,
@@ -154,6 +99,7 @@ impl Seeding {
             has_autopilot: seed.autopilot.is_some(),
             interval: seed.interval,
             state: Arc::new(Mutex::new(SeedState { own, ..SeedState::default() })),
+            joiner: Arc::default(),
         };
         let notice = Box::new(FailureNotice::new(config, Arc::clone(&transport), shared.clone()));
         let task = Task {
@@ -183,81 +129,6 @@ impl Seeding {
             abort.abort();
         }
         Some(shared)
-    }
-
-    pub(crate) fn doubt(&self) -> Option<WaitReason> {
-        self.lock().doubt.clone()
-    }
-
-    /// Why a peer has stopped, if it has said so and has not been heard since.
-    pub(crate) fn failure_of(&self, node: NodeId) -> Option<Failure> {
-        self.lock().heard.get(&node)?.introduction.failure
-    }
-
-    /// The addresses of the processes that have no log and are asking to be added.
-    pub(crate) fn empty_peers(&self) -> Vec<String> {
-        let is_waiting = |heard: &&Heard| {
-            heard.introduction.instance.is_none() && heard.at.elapsed() <= WAITING_INTERVALS * self.interval
-        };
-        let state = self.lock();
-        state.heard.values().filter(is_waiting).map(|heard| heard.introduction.address.clone()).collect()
-    }
-
-    pub(crate) fn disagreements(&self) -> Vec<Disagreement> {
-        self.lock().disagreements.clone()
-    }
-
-    /// What a node that can answer calls still waits for, before the cluster can rely on it.
-    pub(crate) fn pending(&self, status: &Status) -> Option<&'static str> {
-        self.lock().pending(status, self.has_autopilot)
-    }
-
-    /// Stops or resumes asking to be added. Returns the previous setting.
-    pub(crate) fn set_leaving(&self, is_leaving: bool) -> bool {
-        let mut state = self.lock();
-        state.own.wants_to_join &= !is_leaving;
-        std::mem::replace(&mut state.is_leaving, is_leaving)
-    }
-
-    fn answer(&self, from: NodeId, theirs: Introduction) -> Introduction {
-        let mut state = self.lock();
-        state.hear(from, theirs);
-        Introduction { settles_caller: state.settled.contains(&from), ..state.own.clone() }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SeedState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl SeedState {
-    fn pending(&self, status: &Status, has_autopilot: bool) -> Option<&'static str> {
-        if self.has_moved && !self.has_unseeded_leader {
-            return Some(match self.own.address.is_empty() {
-                true => {
-                    "this node does not know its own address; wait until the seed lists it, or have the transport advertise one"
-                }
-                false => "the leader has yet to record this node's new address",
-            });
-        }
-        let is_settled = !has_autopilot || self.is_settled || (self.was_voter && status.voter);
-        (!is_settled)
-            .then_some("the autopilot has yet to give this node a vote, or to find that it needs none")
-    }
-
-    /// A node of another cluster is kept apart, because it must not redirect a member's traffic.
-    fn hear(&mut self, node: NodeId, theirs: Introduction) {
-        self.foreign.remove(&node);
-        let table = if self.own.is_related(&theirs) { &mut self.heard } else { &mut self.foreign };
-        if table.len() < HEARD_MAX || table.contains_key(&node) {
-            table.insert(node, Heard { at: Instant::now(), introduction: theirs });
-        }
-    }
-
-    /// The nodes that were heard within the last two intervals.
-    fn recent(&self, interval: Duration) -> impl Iterator<Item = (NodeId, &Introduction)> {
-        let recent = self.heard.iter().filter(move |(_, heard)| heard.at.elapsed() <= 2 * interval);
-        recent.map(|(node, heard)| (*node, &heard.introduction))
     }
 }
 
@@ -321,9 +192,5 @@ impl Task {
     }
 }
 
-const HEARD_MAX: usize = 1024;
-/// For how many of the seed's intervals an empty node counts as waiting. It pauses for up to five between two
-/// searches.
-const WAITING_INTERVALS: u32 = 15;
 /// How many of the seed's intervals pass between two searches of a leader.
 const LEADER_SEARCH: u32 = 30;

@@ -1,79 +1,19 @@
 //! A node's recent events. Subscribers keep their own cursors, so the node holds nothing for a slow one.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::internal::splitmix;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use super::emitted::{Deferred, Emitted, Record, Unencoded};
 use super::key_set::KeySet;
+use super::waiters::{WaiterId, Waiters};
 use crate::types::entry::Index;
-
-pub(crate) struct Record {
-    pub(crate) index: Index,
-    pub(crate) key: Option<Bytes>,
-    pub(crate) event: Bytes,
-    pub(crate) is_progress: bool,
-}
-
-impl Record {
-    fn cost(&self) -> usize {
-        self.key.as_ref().map_or(0, Bytes::len) + self.event.len() + RECORD_OVERHEAD_BYTES
-    }
-}
-
-/// Events that are encoded only when a subscriber asks.
-pub(crate) struct Deferred {
-    /// The index of the last event.
-    pub(crate) last: Index,
-    /// An estimate of the records' cost.
-    pub(crate) cost: usize,
-    pub(crate) encode: Box<dyn FnOnce() -> Vec<Record> + Send>,
-}
-
-/// What a state machine has emitted for one batch.
-#[derive(Default)]
-pub(crate) struct Emitted {
-    pub(crate) records: Vec<Record>,
-    pub(crate) deferred: Vec<Deferred>,
-}
-
-thread_local! {
-    /// The events of the batch that this thread is applying. `ApplyContext` is `Copy`, so it cannot hold
-    /// them.
-    static EMITTED: RefCell<Option<Emitted>> = const { RefCell::new(None) };
-}
-
-/// Calls `add` only while this thread applies a batch for a node.
-pub(crate) fn with_emitted(add: impl FnOnce(&mut Emitted)) {
-    EMITTED.with_borrow_mut(|emitted| {
-        if let Some(emitted) = emitted {
-            add(emitted);
-        }
-    });
-}
-
-/// Runs `apply`, and returns the events that it has emitted.
-pub(crate) fn collect<T, E>(apply: impl FnOnce() -> Result<T, E>) -> Result<(T, Emitted), E> {
-    EMITTED.set(Some(Emitted::default()));
-    let result = apply();
-    let mut emitted = EMITTED.take().unwrap_or_default();
-    // A state machine may work through its batch in any order.
-    emitted.records.sort_by_key(|record| record.index);
-    Ok((result?, emitted))
-}
-
-/// Runs `work` without keeping the events that it emits.
-pub fn without_events<R>(work: impl FnOnce() -> R) -> R {
-    let emitted = EMITTED.take();
-    let result = work();
-    EMITTED.set(emitted);
-    result
-}
 
 /// The position of an event: its log index, and how many events of that index precede it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -114,10 +54,8 @@ pub(crate) struct Buffer {
 
 #[derive(Default)]
 struct State {
-    records: VecDeque<Record>,
-    /// These follow the records.
-    deferred: VecDeque<Deferred>,
-    /// The cost of both.
+    batches: VecDeque<Batch>,
+    /// Their cost.
     bytes: usize,
     /// The buffer has all events from this index on.
     first: Index,
@@ -125,13 +63,23 @@ struct State {
     is_closed: bool,
     /// Whether polls get no events, because the state that has emitted them may be wrong.
     is_held: bool,
-    /// Each is sent the first index that may concern it, so other keys' events neither wake it nor cause a
-    /// gap.
-    waiters: BTreeMap<u64, (KeySet, oneshot::Sender<Index>)>,
-    last_waiter: u64,
-    /// The cost of all records so far. Each quarter of the limit ends the waits, so that subscribers' cursors
-    /// stay in the buffer.
+    waiters: Waiters,
+    /// The cost of all events so far.
     published: u64,
+    /// How many polls have begun.
+    polls: u64,
+}
+
+/// All events of some consecutive indexes.
+struct Batch {
+    /// The index of the last event.
+    last: Index,
+    /// The value of [`State::published`] before these events.
+    offset: u64,
+    cost: usize,
+    /// The events until a poll needs one of them. They then move to `records`.
+    unencoded: Option<Box<dyn Unencoded>>,
+    records: VecDeque<Record>,
 }
 
 impl Buffer {
@@ -155,29 +103,29 @@ impl Buffer {
             state.progress = Some((record.index, record.event.clone()));
             records.retain(|record| !record.is_progress);
         }
-        // Only records have the keys that a waiter needs.
-        if !state.waiters.is_empty() || !records.is_empty() {
-            state.encode_deferred(usize::MAX);
-            for events in deferred.drain(..) {
-                records.extend((events.encode)());
+        // The two kinds may share an index, and only records can be sorted.
+        if !records.is_empty() {
+            for Deferred { events, .. } in deferred.drain(..) {
+                records.extend(events.encode());
             }
             records.sort_by_key(|record| record.index);
         }
-        let quarter = self.quarter(state);
-        let costs = records.iter().map(Record::cost).chain(deferred.iter().map(|events| events.cost));
-        let bytes: usize = costs.sum();
-        state.published += bytes as u64;
+        let older = state.batches.len();
+        if let Some(last) = records.last().map(|record| record.index) {
+            records.shrink_to_fit();
+            state.push(last, records.iter().map(Record::cost).sum(), None, records);
+        }
+        for Deferred { last, cost, events } in deferred {
+            state.push(last, cost, Some(events), Vec::new());
+        }
         if !state.waiters.is_empty() {
-            let mut keys = Vec::from_iter(records.iter().filter_map(|record| record.key.as_deref()));
-            keys.sort_unstable();
-            state.wake(self.applied() + 1, |set| keys.len() < records.len() || set.contains_any(&keys));
+            let keys: Option<Vec<_>> = state.batches.range(older..).flat_map(Batch::keys).collect();
+            match keys {
+                Some(keys) => state.waiters.wake_matching(keys, self.applied() + 1),
+                None => state.waiters.wake_all(self.applied() + 1),
+            }
+            state.waiters.wake_due(state.published, applied + 1);
         }
-        if self.quarter(state) > quarter {
-            state.wake(applied + 1, |_| true);
-        }
-        state.bytes += bytes;
-        state.records.extend(records);
-        state.deferred.extend(deferred);
         state.drop_oldest(self.bytes_max);
         self.applied.store(applied, Ordering::Release);
     }
@@ -185,9 +133,8 @@ impl Buffer {
     /// A snapshot has replaced the state.
     pub(crate) fn restart(&self, applied: Index) {
         let state = &mut *self.lock();
-        state.wake(self.applied() + 1, |_| true);
-        state.records = VecDeque::new();
-        state.deferred = VecDeque::new();
+        state.waiters.wake_all(self.applied() + 1);
+        state.batches = VecDeque::new();
         state.bytes = 0;
         state.first = applied + 1;
         state.progress = None;
@@ -197,14 +144,14 @@ impl Buffer {
     pub(crate) fn close(&self) {
         let state = &mut *self.lock();
         state.is_closed = true;
-        state.wake(self.applied() + 1, |_| true);
+        state.waiters.wake_all(self.applied() + 1);
     }
 
     /// Keeps the events from subscribers, or releases them.
     pub(crate) fn set_held(&self, is_held: bool) {
         let state = &mut *self.lock();
         state.is_held = is_held;
-        state.wake(self.applied() + 1, |_| true);
+        state.waiters.wake_all(self.applied() + 1);
     }
 
     /// Waits up to `wait` for events in `keys`, and returns at least one if there is any that is not held.
@@ -213,7 +160,7 @@ impl Buffer {
         let end = Instant::now() + wait;
         let mut page = Events { next: cursor, ..Events::default() };
         let mut bytes = 0;
-        let mut quarter = None;
+        let mut refresh_at = None;
         loop {
             let is_held;
             let waiter = 'waiter: {
@@ -226,14 +173,10 @@ impl Buffer {
                     if Instant::now() >= end {
                         return Some(Page::Events(page));
                     }
-                    break 'waiter Some(Waiter::new(self, &mut state, keys));
+                    break 'waiter Some(Waiter::new(self, &mut state, keys, u64::MAX));
                 }
-                state.encode_deferred(SCANNED_MAX);
-                if !state.deferred.is_empty() {
-                    // Applies get the lock between the steps.
-                    break 'waiter None;
-                }
-                let is_stale = *quarter.get_or_insert(self.quarter(&state)) < self.quarter(&state);
+                let refresh_at = *refresh_at.get_or_insert_with(|| self.refresh_at(&mut state, cursor));
+                let is_stale = refresh_at <= state.published;
                 if page.next.index < state.first {
                     return Some(if page.items.is_empty() {
                         Page::Gap(state.first)
@@ -249,7 +192,7 @@ impl Buffer {
                     _ if has_news => return Some(Page::Events(page)),
                     _ if state.is_closed => return None,
                     _ if is_stale || Instant::now() >= end => return Some(Page::Events(page)),
-                    _ => Some(Waiter::new(self, &mut state, keys)),
+                    _ => Some(Waiter::new(self, &mut state, keys, refresh_at)),
                 }
             };
             match waiter {
@@ -261,9 +204,19 @@ impl Buffer {
         }
     }
 
-    /// How many quarters of `bytes_max` have been published so far.
-    fn quarter(&self, state: &State) -> u64 {
-        state.published / self.bytes_max.div_ceil(4).max(1) as u64
+    /// The value of [`State::published`] at which a poll from `cursor` ends even without an event.
+    ///
+    /// A subscriber learns its new cursor only from an answer. It needs a recent one to continue on another
+    /// member, or with more keys. So the poll ends before half of the buffer follows its cursor. The polls
+    /// end at different points in the last eighth before that, because a thousand answers at once would delay
+    /// the writes.
+    fn refresh_at(&self, state: &mut State, cursor: Cursor) -> u64 {
+        state.polls += 1;
+        let batch = state.batches.get(state.position_of(cursor.index));
+        let offset = batch.map_or(state.published, |batch| batch.offset);
+        let half = self.bytes_max as u64 / 2;
+        let spread = splitmix(state.polls) % (half / 4 + 1);
+        offset.saturating_add((half - spread).max(1))
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -272,83 +225,124 @@ impl Buffer {
 }
 
 impl State {
-    /// Drops whole indexes until the rest fits.
-    fn drop_oldest(&mut self, bytes_max: usize) {
-        while let Some(oldest) = self.records.front() {
-            if self.bytes <= bytes_max && oldest.index >= self.first {
-                return;
-            }
-            self.first = self.first.max(oldest.index + 1);
-            self.bytes -= oldest.cost();
-            self.records.pop_front();
-        }
-        while self.bytes > bytes_max {
-            let Some(oldest) = self.deferred.pop_front() else { return };
-            self.first = self.first.max(oldest.last + 1);
-            self.bytes -= oldest.cost;
-        }
+    fn push(
+        &mut self,
+        last: Index,
+        cost: usize,
+        unencoded: Option<Box<dyn Unencoded>>,
+        records: Vec<Record>,
+    ) {
+        let offset = self.published;
+        self.batches.push_back(Batch { last, offset, cost, unencoded, records: records.into() });
+        self.published += cost as u64;
+        self.bytes += cost;
     }
 
-    /// Encodes the oldest deferred events, until it has made `records_max` records or more.
-    fn encode_deferred(&mut self, records_max: usize) {
-        let before = self.records.len();
-        while self.records.len() - before < records_max {
-            let Some(events) = self.deferred.pop_front() else { return };
-            self.bytes -= events.cost;
-            for record in (events.encode)() {
-                self.bytes += record.cost();
-                self.records.push_back(record);
+    /// The position of the first batch that has an event from `index` on.
+    fn position_of(&self, index: Index) -> usize {
+        self.batches.partition_point(|batch| batch.last < index)
+    }
+
+    /// Drops whole indexes until the rest fits.
+    fn drop_oldest(&mut self, bytes_max: usize) {
+        while let Some(batch) = self.batches.front_mut() {
+            // A batch that is not encoded is dropped whole.
+            let oldest = batch.records.front();
+            let (index, cost) =
+                oldest.map_or((batch.last, batch.cost), |record| (record.index, record.cost()));
+            if self.bytes <= bytes_max && index >= self.first {
+                return;
+            }
+            self.first = self.first.max(index + 1);
+            self.bytes -= cost;
+            batch.cost -= cost;
+            batch.records.pop_front();
+            if batch.records.is_empty() {
+                self.batches.pop_front();
             }
         }
     }
 
     /// Adds some records to a page. `bytes` is its size, and passes `PAGE_BYTES` once it is full.
-    fn read(&self, keys: &KeySet, applied: Index, page: &mut Events, bytes: &mut usize) {
-        let start_of = |index| self.records.partition_point(|record| record.index < index);
-        let start = start_of(page.next.index).saturating_add(page.next.skip.try_into().unwrap_or(usize::MAX));
-        let start = start.min(start_of(page.next.index.saturating_add(1)));
+    fn read(&mut self, keys: &KeySet, applied: Index, page: &mut Events, bytes: &mut usize) {
         page.has_more = true;
         page.progress = None;
-        for (scanned, record) in self.records.range(start..).enumerate() {
-            page.next = page.next.max(Cursor { index: record.index, skip: 0 });
-            if scanned == SCANNED_MAX {
+        let mut scanned = 0;
+        let start = self.position_of(page.next.index);
+        for batch in self.batches.range_mut(start..) {
+            if scanned >= SCANNED_MAX {
                 return;
             }
-            if record.key.as_ref().is_none_or(|key| keys.contains_any(&[key])) {
-                *bytes += record.cost();
-                if *bytes > PAGE_BYTES && !page.items.is_empty() {
+            if let Some(events) = &batch.unencoded {
+                if !batch.keys().flatten().any(|key| keys.contains_any(&[key])) {
+                    scanned += events.count();
+                    page.next = page.next.max(Cursor { index: batch.last + 1, skip: 0 });
+                    continue;
+                }
+                self.bytes -= batch.cost;
+                batch.encode();
+                self.bytes += batch.cost;
+            }
+            for record in batch.records_from(page.next) {
+                page.next = page.next.max(Cursor { index: record.index, skip: 0 });
+                if scanned >= SCANNED_MAX {
                     return;
                 }
-                page.items.push(Item { at: page.next, key: record.key.clone(), event: record.event.clone() });
+                scanned += 1;
+                if record.key.as_ref().is_none_or(|key| keys.contains_any(&[key])) {
+                    *bytes += record.cost();
+                    if *bytes > PAGE_BYTES && !page.items.is_empty() {
+                        return;
+                    }
+                    page.items.push(Item {
+                        at: page.next,
+                        key: record.key.clone(),
+                        event: record.event.clone(),
+                    });
+                }
+                page.next.skip += 1;
             }
-            page.next.skip += 1;
+            page.next = page.next.max(Cursor { index: batch.last + 1, skip: 0 });
         }
         page.next = page.next.max(Cursor { index: applied + 1, skip: 0 });
         page.has_more = false;
         page.progress = self.progress.clone();
     }
+}
 
-    fn wake(&mut self, index: Index, is_concerned: impl Fn(&KeySet) -> bool) {
-        let woken = self.waiters.iter().filter(|(_, (keys, _))| is_concerned(keys)).map(|(id, _)| *id);
-        for (_, waiter) in Vec::from_iter(woken).iter().filter_map(|id| self.waiters.remove(id)) {
-            let _ = waiter.send(index);
+impl Batch {
+    /// The key of each event. An event without one concerns all polls.
+    fn keys(&self) -> impl Iterator<Item = Option<&[u8]>> {
+        let unencoded = self.unencoded.iter();
+        let unencoded = unencoded.flat_map(|events| (0..events.count()).map(move |at| Some(events.key(at))));
+        unencoded.chain(self.records.iter().map(|record| record.key.as_deref()))
+    }
+
+    fn encode(&mut self) {
+        if let Some(events) = self.unencoded.take() {
+            self.records = events.encode().into();
+            self.cost = self.records.iter().map(Record::cost).sum();
         }
+    }
+
+    fn records_from(&self, cursor: Cursor) -> impl Iterator<Item = &Record> {
+        let start_of = |index| self.records.partition_point(|record| record.index < index);
+        let start = start_of(cursor.index).saturating_add(cursor.skip.try_into().unwrap_or(usize::MAX));
+        self.records.range(start.min(start_of(cursor.index.saturating_add(1)))..)
     }
 }
 
 /// A poll's place among the waiters.
 struct Waiter<'a> {
     buffer: &'a Buffer,
-    id: u64,
+    id: WaiterId,
     woken: oneshot::Receiver<Index>,
 }
 
 impl<'a> Waiter<'a> {
-    fn new(buffer: &'a Buffer, state: &mut State, keys: &KeySet) -> Self {
-        let (sender, woken) = oneshot::channel();
-        state.last_waiter += 1;
-        state.waiters.insert(state.last_waiter, (keys.clone(), sender));
-        Self { buffer, id: state.last_waiter, woken }
+    fn new(buffer: &'a Buffer, state: &mut State, keys: &KeySet, refresh_at: u64) -> Self {
+        let (id, woken) = state.waiters.add(keys, refresh_at);
+        Self { buffer, id, woken }
     }
 
     /// Returns the first index that may have an event for the poll.
@@ -363,12 +357,97 @@ impl<'a> Waiter<'a> {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        self.buffer.lock().waiters.remove(&self.id);
+        self.buffer.lock().waiters.remove(self.id);
     }
 }
 
-pub(crate) const RECORD_OVERHEAD_BYTES: usize = 128;
 /// Well below the smallest message limit of a transport.
 const PAGE_BYTES: usize = 256 << 10;
 /// Limits how long a subscriber holds the lock that `apply` needs.
 const SCANNED_MAX: usize = 512;
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tokio::task::{JoinHandle, yield_now};
+
+    use super::*;
+    use crate::node::feed::Keys;
+
+    /// The only event of an index. It counts its encodings.
+    struct Counted(Index, &'static str, Arc<AtomicU64>);
+
+    impl Unencoded for Counted {
+        fn count(&self) -> usize {
+            1
+        }
+
+        fn key(&self, _: usize) -> &[u8] {
+            self.1.as_bytes()
+        }
+
+        fn encode(self: Box<Self>) -> Vec<Record> {
+            self.2.fetch_add(1, Ordering::Relaxed);
+            vec![Record { index: self.0, key: Some(self.1.into()), event: Bytes::new(), is_progress: false }]
+        }
+    }
+
+    /// Publishes the next index, with an event that costs 1,000 bytes.
+    fn publish(buffer: &Buffer, key: &'static str, encodings: &Arc<AtomicU64>) {
+        let last = buffer.applied() + 1;
+        let events = Box::new(Counted(last, key, Arc::clone(encodings)));
+        let deferred = vec![Deferred { last, cost: 1000, events }];
+        buffer.publish(Emitted { records: Vec::new(), deferred }, last);
+    }
+
+    fn poll(buffer: &Arc<Buffer>, index: Index, key: &'static str) -> JoinHandle<Events> {
+        let buffer = Arc::clone(buffer);
+        tokio::spawn(async move {
+            let keys = KeySet::new(vec![Keys::one(key)]);
+            match buffer.poll(Cursor { index, skip: 0 }, &keys, Duration::from_secs(2)).await {
+                Some(Page::Events(events)) => events,
+                other => panic!("{other:?}"),
+            }
+        })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_events_that_a_poll_needs_are_encoded() {
+        let buffer = Arc::new(Buffer::new(0, 16 << 20));
+        let encodings = Arc::default();
+        let waiting = poll(&buffer, 1, "quiet");
+        yield_now().await;
+        for index in 1..=2000 {
+            publish(&buffer, if index == 1500 { "quiet" } else { "busy" }, &encodings);
+        }
+        assert_eq!(encodings.load(Ordering::Relaxed), 0);
+        for page in [waiting.await.unwrap(), poll(&buffer, 1, "quiet").await.unwrap()] {
+            assert_eq!(Vec::from_iter(page.items.iter().map(|item| item.at.index)), [1500]);
+            assert_eq!(page.next, Cursor { index: 2001, skip: 0 });
+        }
+        assert_eq!(encodings.load(Ordering::Relaxed), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn quiet_polls_get_a_new_cursor_a_few_at_a_time_within_half_of_the_buffer() {
+        let buffer = Arc::new(Buffer::new(0, 800_000));
+        let encodings = Arc::default();
+        // Its cursor is old already when it begins.
+        for _ in 0..200 {
+            publish(&buffer, "busy", &encodings);
+        }
+        let polls = Vec::from_iter((0..50).map(|_| poll(&buffer, 1, "quiet")));
+        for _ in 200..800 {
+            yield_now().await;
+            publish(&buffer, "busy", &encodings);
+        }
+        let mut cursors = Vec::new();
+        for poll in polls {
+            cursors.push(poll.await.unwrap().next.index);
+        }
+        cursors.sort_unstable();
+        assert!(cursors.iter().all(|index| (301..=402).contains(index)), "{cursors:?}");
+        assert!(cursors.chunk_by(|a, b| a == b).all(|together| together.len() <= 5), "{cursors:?}");
+    }
+}

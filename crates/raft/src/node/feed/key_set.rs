@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::Keys;
 
 /// Disjoint ranges, in order.
@@ -37,6 +39,12 @@ impl KeySet {
         &self.0
     }
 
+    /// A few prefixes, such that each key of the set starts with one of them.
+    pub(super) fn prefixes(&self) -> impl Iterator<Item = Bytes> {
+        let groups = self.0.chunks(self.0.len().div_ceil(PREFIXES_MAX).max(1));
+        groups.map(|group| common_prefix(&group[0].start, group[group.len() - 1].end()))
+    }
+
     /// `keys` must be in order.
     pub(crate) fn contains_any(&self, mut keys: &[&[u8]]) -> bool {
         let mut ranges = self.ranges();
@@ -52,7 +60,25 @@ impl KeySet {
     }
 }
 
+/// A prefix of all keys in `start..end`.
+fn common_prefix(start: &Bytes, end: Option<&[u8]>) -> Bytes {
+    let Some(end) = end else { return Bytes::new() };
+    let length = common_length(start, end);
+    match (&start[length..], &end[length..]) {
+        // The end is the first key after a longer prefix.
+        ([first, ..], [last]) if first.checked_add(1) == Some(*last) => start.slice(..=length),
+        _ => start.slice(..length),
+    }
+}
+
+/// The length of the longest common prefix.
+pub(super) fn common_length(one: &[u8], other: &[u8]) -> usize {
+    one.iter().zip(other).take_while(|(a, b)| a == b).count()
+}
+
 const BOUND_BYTES_MAX: usize = 256;
+/// Bounds the work of indexing a poll, which is repeated after each of its answers.
+const PREFIXES_MAX: usize = 16;
 
 #[cfg(test)]
 mod tests {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::buffer::{self, Deferred, RECORD_OVERHEAD_BYTES, Record};
+use super::emitted::{Deferred, RECORD_OVERHEAD_BYTES, Record, Unencoded, with_emitted};
 use crate::types::entry::Index;
 use crate::types::state_machine::{ApplyContext, DiskStateMachine, OnDisk};
 use crate::types::typed;
@@ -36,24 +36,57 @@ pub trait Source {
     }
 
     /// Like [`emit_keyed`](Self::emit_keyed) for each item, which is its event's index and what `describe`
-    /// turns into the key and the event. `describe` runs only if a subscriber asks, and must not panic. The
-    /// items must ascend, and hold about `bytes`.
+    /// turns into the key and the event. `key` returns the same key. `describe` runs only if a subscriber
+    /// needs one of the items, and must not panic. The items must ascend, follow the indexes of earlier
+    /// calls, and hold about `bytes`.
     #[doc(hidden)]
     fn emit_on_demand<T: Send + 'static>(
         items: Vec<(Index, T)>,
         bytes: usize,
+        key: fn(&T) -> &[u8],
         describe: fn(T) -> (Bytes, Self::Event),
     ) where
         Self: Sized,
     {
         let Some(&(last, _)) = items.last() else { return };
         let cost = bytes + items.len() * RECORD_OVERHEAD_BYTES;
-        let encode_one = move |(index, item)| {
+        let events = Box::new(OnDemand::new(items, key, describe));
+        with_emitted(|emitted| emitted.deferred.push(Deferred { last, cost, events }));
+    }
+}
+
+/// The arguments of [`Source::emit_on_demand`].
+struct OnDemand<T, E> {
+    items: Vec<(Index, T)>,
+    key: fn(&T) -> &[u8],
+    describe: fn(T) -> (Bytes, E),
+}
+
+impl<T, E> OnDemand<T, E> {
+    fn new(mut items: Vec<(Index, T)>, key: fn(&T) -> &[u8], describe: fn(T) -> (Bytes, E)) -> Self {
+        // The buffer counts only the items, and few commands of a batch may have produced one.
+        items.shrink_to_fit();
+        Self { items, key, describe }
+    }
+}
+
+impl<T: Send, E: Serialize> Unencoded for OnDemand<T, E> {
+    fn count(&self) -> usize {
+        self.items.len()
+    }
+
+    fn key(&self, position: usize) -> &[u8] {
+        let (_, item) = &self.items[position];
+        (self.key)(item)
+    }
+
+    fn encode(self: Box<Self>) -> Vec<Record> {
+        let Self { items, describe, .. } = *self;
+        let encode_one = |(index, item)| {
             let (key, event) = describe(item);
             Record { index, key: Some(key), event: encode(index, &event), is_progress: false }
         };
-        let encode = Box::new(move || items.into_iter().map(encode_one).collect());
-        buffer::with_emitted(|emitted| emitted.deferred.push(Deferred { last, cost, encode }));
+        items.into_iter().map(encode_one).collect()
     }
 }
 
@@ -64,7 +97,7 @@ impl<T: DiskStateMachine + Source> Source for OnDisk<T> {
 fn emit(context: &ApplyContext, key: Option<Bytes>, event: &impl Serialize, is_progress: bool) {
     let index = context.index();
     let event = encode(index, event);
-    buffer::with_emitted(|emitted| emitted.records.push(Record { index, key, event, is_progress }));
+    with_emitted(|emitted| emitted.records.push(Record { index, key, event, is_progress }));
 }
 
 /// Empty bytes do not decode, so subscribers learn that they have missed an event.
@@ -73,4 +106,17 @@ fn encode(index: Index, event: &impl Serialize) -> Bytes {
         tracing::error!(index, cause = error.0, "an event of the change feed cannot be encoded");
         Bytes::new()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_that_wait_for_a_subscriber_keep_no_room_for_the_rest_of_their_batch() {
+        let mut items = Vec::with_capacity(1000);
+        items.push((1, Bytes::from_static(b"key")));
+        let events = OnDemand::<Bytes, ()>::new(items, |key| &key[..], |key| (key, ()));
+        assert!(events.items.capacity() < 10);
+    }
 }

@@ -6,9 +6,10 @@ use std::{fmt, fs};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate_core::NodeId;
+use quorate_core::internal::fs::NewFile;
 
-use super::NewFile;
-use super::{RecoveryError, new_cluster};
+use super::error::RecoveryError;
+use super::forced::new_cluster;
 use crate::engine::Applier;
 use crate::engine::compat::owner::check_owner;
 use crate::node::stop::{StopReason, guarded};

@@ -7,11 +7,12 @@ use std::path::Path;
 
 use quorate_core::{BootId, ClusterId, NodeId};
 
-use super::backup::MAGIC;
+use super::backup::{Backup, MAGIC};
+use super::error::RecoveryError;
+use super::forced::configuration;
 pub use super::skip::skip;
 use super::stream::Chunks;
 pub use super::stream::restore_file;
-use super::{Backup, RecoveryError, configuration};
 use crate::engine::compat::format_1::{self, is_format_1};
 use crate::engine::compat::owner::{check_owner, sole_owner};
 use crate::engine::streams::Snapshots;

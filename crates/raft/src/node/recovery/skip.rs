@@ -2,7 +2,8 @@
 
 use quorate_core::NodeId;
 
-use super::{RecoveryError, configuration, restart_alone};
+use super::error::RecoveryError;
+use super::forced::{configuration, restart_alone};
 use crate::engine::compat::owner::check_owner;
 use crate::engine::{recorded_poison, without_command};
 use crate::storage::{Storage, Write};

@@ -5,69 +5,16 @@ use std::io::{self, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use quorate_core::{NodeId, Outcome};
+use quorate_core::NodeId;
+use quorate_core::internal::fs::NewFile;
 
-use super::NewFile;
-use super::backup::{CHECKSUM_MISMATCH, MAGIC, NOT_A_BACKUP, fill};
-use super::spool::SpoolError;
-use super::{Backup, RecoveryError};
+use super::backup::{Backup, CHECKSUM_MISMATCH, MAGIC, NOT_A_BACKUP, fill};
+use super::error::{BackupError, RecoveryError};
 use crate::engine::SnapshotView;
 use crate::storage::{Storage, import};
 use crate::types::entry::EntryId;
 use crate::types::error::ReadError;
 use crate::types::identity::Instance;
-
-/// Why [`Node::backup_to`](crate::Node::backup_to) failed. A failed backup does not stop the node.
-// `r#source` keeps thiserror from returning a cause that the text already gives.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum BackupError {
-    /// The node could not confirm that its state is current, or it has stopped.
-    #[error("no backup was made: {0}")]
-    Read(ReadError),
-    /// The state machine returned an error or panicked while it wrote its snapshot.
-    #[error("no backup was made: the state cannot be encoded ({0}); fix the state machine's snapshot")]
-    Unencodable(String),
-    /// The file exists or cannot be written.
-    #[error("cannot write backup file {path:?}: {source}; use a new file in a directory with free space")]
-    #[non_exhaustive]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The operating system's error.
-        r#source: io::Error,
-    },
-    /// The log's directory could not hold the part of a state on disk that the backup's reader had yet to take.
-    #[error(
-        "no backup was made: cannot buffer it in the log's directory: {source}; make room for a copy of the state there"
-    )]
-    #[non_exhaustive]
-    Buffer {
-        /// The operating system's error.
-        r#source: io::Error,
-    },
-}
-
-impl From<ReadError> for BackupError {
-    fn from(error: ReadError) -> Self {
-        Self::Read(error)
-    }
-}
-
-impl BackupError {
-    /// Returns [`Outcome::NotDone`].
-    pub fn outcome(&self) -> Outcome {
-        Outcome::NotDone
-    }
-
-    /// Describes the failure of a view's writer.
-    pub(crate) fn of_writer(error: io::Error) -> Self {
-        match error.downcast() {
-            Ok(SpoolError(source)) => Self::Buffer { source },
-            Err(error) => Self::Unencodable(error.to_string()),
-        }
-    }
-}
 
 impl Backup {
     /// Restores a backup file as [`load`](Self::load) and [`restore`](Self::restore) do, and returns the last

@@ -34,7 +34,7 @@ pub(super) fn reading(error: WalError) -> StorageError {
 /// Maps an error from opening the log.
 pub(super) fn opening(error: WalError) -> StorageError {
     match error {
-        WalError::Locked | WalError::Config { .. } | WalError::Read { .. } => {
+        WalError::Locked | WalError::Config(_) | WalError::Read { .. } => {
             StorageError::Unavailable(text(&error))
         }
         WalError::Damaged { .. }

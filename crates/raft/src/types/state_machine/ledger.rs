@@ -31,7 +31,7 @@ pub(crate) struct Ledger {
     /// The sessions in the order of expiry. A renewal does not update it, so it may list a session too early.
     deadlines: Deadlines,
     large: LargeResponses,
-    /// The application version. `None` before format 2.1.
+    /// The application version. `None` until a configuration has set it.
     pub(crate) application: Option<u32>,
     /// The time from each term's last stamp to the next term's first, as far as a leader was known.
     between_terms: u64,
@@ -93,8 +93,8 @@ const EVICTION_IDLE_NANOS: u64 = 1_000_000_000;
 pub(crate) struct Stamp {
     /// Zero if the leader could not check its clock.
     pub(crate) wall: u64,
-    /// Each term has its own origin. In format 2.1, the origin is no earlier than the last stamp of an
-    /// earlier term, so a term's first stamp is a lower bound for the time since then.
+    /// Each term has its own origin. That is no earlier than the last stamp of an earlier term, so a term's
+    /// first stamp is a lower bound for the time since then.
     pub(crate) monotonic: u64,
 }
 
@@ -298,8 +298,8 @@ impl Ledger {
 
     /// Encodes the ledger with all sessions.
     pub(crate) fn encode(&self, out: &mut BytesMut) {
-        self.encode_head(if self.application.is_some() { LAYOUT_VERSIONED } else { LAYOUT_FIRST }, out);
-        Self::encode_sessions(self.sessions.iter(), out);
+        self.encode_head(LAYOUT_FULL, out);
+        self.encode_all_sessions(out);
     }
 
     /// Encodes the ledger without the sessions that are stored elsewhere.
@@ -315,15 +315,21 @@ impl Ledger {
         Self::encode_sessions(open.into_iter(), out);
     }
 
-    fn encode_head(&self, version: u8, out: &mut BytesMut) {
-        out.put_u8(version);
+    fn encode_head(&self, layout: u8, out: &mut BytesMut) {
+        out.put_u8(layout);
+        self.encode_clocks(out);
+        out.put_u32_le(self.application.unwrap_or(0));
+        out.put_u64_le(self.between_terms);
+    }
+
+    pub(crate) fn encode_clocks(&self, out: &mut BytesMut) {
         for number in [self.wall, self.elapsed, self.stamp_term, self.stamp_monotonic] {
             out.put_u64_le(number);
         }
-        if let Some(application) = self.application {
-            out.put_u32_le(application);
-            out.put_u64_le(self.between_terms);
-        }
+    }
+
+    pub(crate) fn encode_all_sessions(&self, out: &mut BytesMut) {
+        Self::encode_sessions(self.sessions.iter(), out);
     }
 
     fn encode_sessions<'a>(
@@ -346,34 +352,43 @@ impl Ledger {
     }
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
-        let version = reader.u8()?;
-        if !(LAYOUT_FIRST..=LAYOUT_DELTA).contains(&version) {
+        let layout = reader.u8()?;
+        if layout != LAYOUT_FULL && layout != LAYOUT_DELTA {
             return Err(WireError::Field("version of the session table"));
         }
-        let wall = reader.u64()?;
-        let elapsed = reader.u64()?;
-        let stamp_term = reader.u64()?;
-        let stamp_monotonic = reader.u64()?;
-        let mut ledger = Self { wall, elapsed, stamp_term, stamp_monotonic, ..Self::default() };
-        if version >= LAYOUT_VERSIONED {
-            ledger.application = Some(reader.u32()?);
-            ledger.between_terms = reader.u64()?;
-        }
-        if version == LAYOUT_DELTA {
+        let mut ledger = Self::decode_clocks(reader)?;
+        ledger.application = Some(reader.u32()?);
+        ledger.between_terms = reader.u64()?;
+        if layout == LAYOUT_DELTA {
             let base = reader.u64()?;
             let changed = reader.list(|reader| reader.u128().map(SessionId::from))?;
             ledger.delta = Some(Delta { base, changed, is_partial: true });
         }
+        ledger.decode_sessions(reader)?;
+        Ok(ledger)
+    }
+
+    /// Starts a ledger that has only its clocks.
+    pub(crate) fn decode_clocks(reader: &mut Reader) -> Result<Self, WireError> {
+        let wall = reader.u64()?;
+        let elapsed = reader.u64()?;
+        let stamp_term = reader.u64()?;
+        let stamp_monotonic = reader.u64()?;
+        Ok(Self { wall, elapsed, stamp_term, stamp_monotonic, ..Self::default() })
+    }
+
+    /// Adds the sessions, with which an encoded ledger ends.
+    pub(crate) fn decode_sessions(&mut self, reader: &mut Reader) -> Result<(), WireError> {
         for _ in 0..reader.count(1)? {
             let id = reader.u128()?.into();
             let timeout = reader.u64()?;
             let deadline = reader.u64()?;
             let sequence = reader.optional_u64("sequence")?;
             let response = reader.optional(Reader::counted_bytes)?;
-            ledger.insert(id, Session { timeout, deadline, sequence, response });
+            self.insert(id, Session { timeout, deadline, sequence, response });
         }
         reader.finish()?;
-        Ok(ledger)
+        Ok(())
     }
 }
 
@@ -382,9 +397,7 @@ const SESSION_BYTES: usize = 42;
 
 const AUTHOR_SESSION: u128 = u128::from_be_bytes(*b"\0quorate author\0");
 
-/// The first layout of an encoded ledger: the clocks and all sessions.
-const LAYOUT_FIRST: u8 = 1;
-/// Adds the application version and the time between terms.
-const LAYOUT_VERSIONED: u8 = 2;
+/// The layout of an encoded ledger with the clocks, the application version and all sessions.
+const LAYOUT_FULL: u8 = 2;
 /// Also names a stored table and the sessions that have changed since, and holds only those.
 const LAYOUT_DELTA: u8 = 3;

@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use quorate_core::NodeId;
 
-use super::progress::{Mode, Progress};
-use super::transfer::Transfer;
 use super::{peer, snapshot};
+use crate::engine::consensus::state::{Mode, Progress, Transfer};
 use crate::engine::consensus::{Hooks, State};
 use crate::engine::{LoadPurpose, LoadRequest, Output};
 use crate::types::entry::{Entry, EntryId, Index};

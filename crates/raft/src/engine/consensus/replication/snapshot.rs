@@ -4,9 +4,8 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 
 use super::peer;
-use super::progress::Rebuild;
-use super::transfer::Transfer;
 use crate::engine::Event;
+use crate::engine::consensus::state::{Rebuild, Transfer};
 use crate::engine::consensus::{Hooks, State};
 use crate::engine::tasks::Task;
 use crate::storage::SnapshotMeta;
@@ -91,6 +90,13 @@ fn has_room(state: &mut State, to: NodeId) -> bool {
 pub(crate) fn snapshot_window_received(state: &mut State, from: NodeId, bytes: u64) {
     if let Some(transfer) = transfer(state, from) {
         transfer.peer_window = bytes;
+    }
+}
+
+/// The storage had no data to read. The transfer is held back until [`resume_snapshots`] or a loss check.
+pub(crate) fn chunk_missing(state: &mut State, to: NodeId) {
+    if let Some(transfer) = transfer(state, to) {
+        transfer.is_loading = false;
     }
 }
 

@@ -9,10 +9,10 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 use quorate_core::NodeId;
 
-use super::sweep_files;
+use super::files::sweep_files;
 use crate::engine::consensus::State;
 use crate::engine::consensus::applying::Applying;
-use crate::engine::consensus::replication::Progress;
+use crate::engine::consensus::state::Progress;
 use crate::engine::{Committed, Output};
 use crate::types::config::Config;
 use crate::types::entry::{EntryId, Index};
@@ -148,11 +148,13 @@ impl Compaction {
     }
 
     pub(super) fn start_if_due(&mut self, state: &mut State, applying: &Applying) {
-        let bytes = self.bytes_since;
+        let lead = self.lead_percent(state);
+        let bytes = self.bytes_since + self.bytes_since / 100 * lead;
+        let entries = self.entries_since + self.entries_since / 100 * lead;
         let config = &state.config;
         let exceeds = |factor: u64| {
             bytes >= config.snapshot_after_bytes.saturating_mul(factor)
-                || self.entries_since >= config.after_entries().saturating_mul(factor)
+                || entries >= config.after_entries().saturating_mul(factor)
         };
         if !(self.wants_data || exceeds(1)) {
             return self.start_early_if_small(state, applying);
@@ -165,6 +167,18 @@ impl Compaction {
         if self.wants_data || (is_worthwhile && (is_overdue || !self.is_transferring(state, applying))) {
             self.start(state, applying);
         }
+    }
+
+    /// By how much this member overstates the entries since its last snapshot.
+    ///
+    /// All members apply the same entries, so they would otherwise encode and store a large state at the same
+    /// moment, and no majority would be free of that work.
+    fn lead_percent(&self, state: &State) -> u64 {
+        if state.driver.is_on_disk || self.snapshot_bytes < Some(STAGGERED_BYTES_MIN) {
+            return 0;
+        }
+        let rank = state.configuration().voters.keys().take_while(|voter| **voter < state.node()).count();
+        rank as u64 * LEAD_PERCENT_PER_RANK
     }
 
     /// Keeps the log about as small as a small database. A flush of that costs little.
@@ -309,6 +323,10 @@ fn discard(state: &mut State, through: Index) {
 
 /// While a snapshot is being sent, the thresholds for the next one are this many times higher.
 const OVERDUE_FACTOR: u64 = 4;
+/// A smaller snapshot takes too little time to matter.
+const STAGGERED_BYTES_MIN: u64 = 1 << 20;
+/// Each voter's snapshots are about this much more frequent than those of the voter before it.
+const LEAD_PERCENT_PER_RANK: u64 = 5;
 /// The fewest bytes of entries between two early compactions.
 const EARLY_BYTES_MIN: u64 = 4 << 20;
 /// The log that is kept for a member is at most the state's size divided by this.

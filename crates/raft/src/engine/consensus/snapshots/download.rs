@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use quorate_core::NodeId;
 
-use super::sweep_files;
+use super::files::sweep_files;
 
 use crate::engine::consensus::replication::Chunk;
 use crate::engine::consensus::{Hooks, State};

@@ -4,23 +4,25 @@
 //! Each takes the state machine, because that may move to the blocking pool, and gives it back. A job that
 //! meets corruption has no result, and [`Worker::run_blocking`] has then reported the damage.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_driver::parallel::run_on_threads;
+use quorate_driver::parallel::{pipeline, run_on_threads};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::Worker;
-use crate::engine::streams::Pace;
+use crate::engine::streams::{PartSink, Splitter};
 use crate::engine::{AnyApplier, ApplyError, History, Input, SnapshotReader, SnapshotView};
 use crate::node::driver::diverged::{self, back_up_contradicted, back_up_overruled};
 use crate::node::driver::integrity::STEP_BYTES;
 use crate::node::driver::work::{BackupJob, Job, ReadJob, ViewUse};
+use crate::node::feed::buffer::Buffer;
 use crate::node::logging::log;
 use crate::node::recovery::spool;
 use crate::node::stop::{StopReason, guarded};
-use crate::storage::{SnapshotFiles, StorageError};
+use crate::storage::SnapshotFiles;
 use crate::types::identity::Instance;
 
 /// The state machine after a job, or the reason why the node must stop.
@@ -131,8 +133,17 @@ impl Worker {
             self.inbox.complete(snapshots.write(view)?);
         } else {
             let inbox = self.inbox.clone();
-            let pace: Pace = if self.inline { |store_part| store_part() } else { at_half_speed };
-            self.spawn_writer(move || snapshots.write_paced(view, pace).map(|taken| inbox.complete(taken)));
+            let is_inline = self.inline;
+            let feed = Arc::clone(&self.feed);
+            self.spawn_writer(move || {
+                let taken = if is_inline {
+                    snapshots.write(view)?
+                } else {
+                    snapshots.write_with(view, |splitter, store| store_beside(splitter, store, &feed))?
+                };
+                inbox.complete(taken);
+                Ok(())
+            });
         }
         Ok(applier)
     }
@@ -266,13 +277,26 @@ impl Worker {
     }
 }
 
-/// Leaves the disk to the log for as long as the snapshot has just used it.
+/// Stores each part on another thread, while the next is serialized.
+///
+/// After a part, it leaves the disk to the log for as long as it has just used it. It makes no pause if no
+/// entry has been applied since the part before.
 #[expect(clippy::disallowed_methods, reason = "it runs on the blocking pool, and times a real disk")]
-fn at_half_speed(store_part: &mut dyn FnMut() -> Result<(), StorageError>) -> Result<(), StorageError> {
-    let start = std::time::Instant::now();
-    store_part()?;
-    std::thread::sleep(start.elapsed().min(PAUSE_MAX));
-    Ok(())
+fn store_beside(splitter: Splitter, store: PartSink<'_>, feed: &Buffer) -> io::Result<Vec<u8>> {
+    let mut applied = feed.applied();
+    let runtime = Handle::current();
+    let store_and_pause = |part| {
+        // The storage may use the runtime, as it can on the blocking pool.
+        let _entered = runtime.enter();
+        let start = std::time::Instant::now();
+        let takes_more = store(part);
+        let earlier = std::mem::replace(&mut applied, feed.applied());
+        if applied != earlier {
+            std::thread::sleep(start.elapsed().min(PAUSE_MAX));
+        }
+        takes_more
+    };
+    pipeline(|sink| splitter.run(sink), store_and_pause)
 }
 
 /// The most reads that share one trip to the blocking pool.

@@ -26,7 +26,12 @@ impl Task {
             if overview.status.last.index > 0 {
                 self.update_foreign(&overview, &mut foreign);
             }
-            if !self.lead(&overview, &mut leader).await {
+            if self.lead(&overview, &mut leader).await {
+                continue;
+            }
+            if overview.status.role == RoleKind::Leader {
+                let _ = timeout(self.seed.interval, self.shared.joiner.notified()).await;
+            } else {
                 sleep(self.seed.interval).await;
             }
         }

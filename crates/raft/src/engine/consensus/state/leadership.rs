@@ -3,14 +3,14 @@
 
 use quorate_core::{NodeId, Time};
 
+use super::State;
 use super::progress::{Mode, Progress};
-use crate::engine::consensus::State;
 use crate::types::entry::Index;
 use crate::types::node_map::NodeMap;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Leadership {
-    pub(super) peers: NodeMap<Progress>,
+    pub(in crate::engine::consensus) peers: NodeMap<Progress>,
     elected: Time,
     /// The index of the term's first entry.
     first: Index,

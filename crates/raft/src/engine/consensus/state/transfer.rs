@@ -9,23 +9,23 @@ use crate::storage::SnapshotMeta;
 
 /// A snapshot in flight to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub(super) struct Transfer {
+pub(in crate::engine::consensus) struct Transfer {
     /// The snapshot's metadata, unknown until the first chunk has been read.
-    pub(super) meta: Option<SnapshotMeta>,
+    pub(in crate::engine::consensus) meta: Option<SnapshotMeta>,
     /// Its size in bytes, once known.
-    pub(super) total: u64,
+    pub(in crate::engine::consensus) total: u64,
     /// The number of bytes that the peer has acknowledged.
-    pub(super) offset: u64,
+    pub(in crate::engine::consensus) offset: u64,
     /// The offset of the next chunk to send.
-    pub(super) next: u64,
+    pub(in crate::engine::consensus) next: u64,
     /// Whether that chunk is being read.
-    pub(super) is_loading: bool,
+    pub(in crate::engine::consensus) is_loading: bool,
     /// Since when an acknowledgement is awaited.
-    pub(super) since: Time,
+    pub(in crate::engine::consensus) since: Time,
     /// How long the last acknowledged chunk took.
-    pub(super) round_trip: Duration,
+    pub(in crate::engine::consensus) round_trip: Duration,
     /// The most bytes in flight that the peer accepts. Zero allows one chunk at a time.
-    pub(super) peer_window: u64,
+    pub(in crate::engine::consensus) peer_window: u64,
     /// The bytes that the link carries in the target time, as last measured.
     window: u64,
     /// A limit that halves on a loss, for transports with short queues.
@@ -42,19 +42,19 @@ struct Chunk {
 }
 
 impl Transfer {
-    pub(super) fn new(now: Time) -> Self {
+    pub(in crate::engine::consensus) fn new(now: Time) -> Self {
         Self { since: now, ..Self::default() }
     }
 
     /// Whether to read another chunk now.
-    pub(super) fn has_room(&self, messages_max: usize, bytes_max: usize) -> bool {
+    pub(in crate::engine::consensus) fn has_room(&self, messages_max: usize, bytes_max: usize) -> bool {
         let window = self.window.min(self.peer_window).min(self.loss_window.unwrap_or(u64::MAX));
         let fits =
             self.next - self.offset < window.min(bytes_max as u64) && self.inflight.len() < messages_max;
         !self.is_loading && (self.inflight.is_empty() || (fits && self.next < self.total))
     }
 
-    pub(super) fn sent(&mut self, bytes: u64, now: Time) {
+    pub(in crate::engine::consensus) fn sent(&mut self, bytes: u64, now: Time) {
         if self.inflight.is_empty() {
             self.since = now;
         }
@@ -64,7 +64,7 @@ impl Transfer {
     }
 
     /// Records progress, and sizes the window so that a chunk is acknowledged within about `target`.
-    pub(super) fn acknowledged(&mut self, offset: u64, target: Duration, now: Time) {
+    pub(in crate::engine::consensus) fn acknowledged(&mut self, offset: u64, target: Duration, now: Time) {
         while let Some(chunk) = self.inflight.front().copied().filter(|chunk| chunk.end <= offset) {
             self.inflight.pop_front();
             self.round_trip = now.since(chunk.sent);
@@ -81,7 +81,7 @@ impl Transfer {
     }
 
     /// Continues at `offset` with a single chunk. Its answer shows which later ones the peer has kept.
-    pub(super) fn rewind(&mut self, offset: u64, now: Time) {
+    pub(in crate::engine::consensus) fn rewind(&mut self, offset: u64, now: Time) {
         if self.inflight.len() > 1 {
             self.loss_window = Some((self.next - self.offset) / 2);
         }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorate_core::{StoreId, Time};
 
+use super::State;
 use super::transfer::Transfer;
-use crate::engine::consensus::State;
 use crate::types::entry::Index;
 
 /// A peer's progress, as its leader sees it.
@@ -15,29 +15,29 @@ pub(crate) struct Progress {
     /// The last index that the peer is known to hold durably (`matchIndex`).
     pub(crate) matched: Index,
     /// The next index to send (`nextIndex`).
-    pub(super) next: Index,
-    pub(super) mode: Mode,
+    pub(in crate::engine::consensus) next: Index,
+    pub(in crate::engine::consensus) mode: Mode,
     /// The appends in flight, oldest first.
     inflight: VecDeque<SentAppend>,
     inflight_bytes: usize,
     /// The commit index that was last sent to the peer.
-    pub(super) commit_sent: Index,
+    pub(in crate::engine::consensus) commit_sent: Index,
     /// Until when the peer may have callers that wait for a commit.
-    pub(super) callers_until: Time,
+    pub(in crate::engine::consensus) callers_until: Time,
     /// The last round that the peer confirmed.
     pub(crate) round: u64,
     /// When the lease that the peer granted ends, on the leader's clock.
-    pub(super) lease_expiry: Time,
+    pub(in crate::engine::consensus) lease_expiry: Time,
     /// When the peer was last heard from.
     pub(crate) heard: Option<Time>,
     /// When its present store was first heard from.
     pub(crate) first_heard: Option<Time>,
     /// Entries are being read from storage for it.
-    pub(super) loading: bool,
+    pub(in crate::engine::consensus) loading: bool,
     /// The store that it replies from.
     pub(crate) store: Option<StoreId>,
     /// It was no longer a member at the last quorum check.
-    pub(super) removed: bool,
+    pub(in crate::engine::consensus) removed: bool,
     /// A limit on `inflight_bytes` that halves on a loss, for transports with short queues.
     window: usize,
     /// How many loss checks were sent without an answer.
@@ -46,8 +46,8 @@ pub(crate) struct Progress {
     /// Until when it is taken to be damaged, and so is not asked to lead.
     pub(crate) damaged_until: Time,
     /// Until when it may stop or has a stalled disk, by its own report.
-    pub(super) absent_until: Time,
-    pub(super) rebuild: Option<Box<Rebuild>>,
+    pub(in crate::engine::consensus) absent_until: Time,
+    pub(in crate::engine::consensus) rebuild: Option<Box<Rebuild>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -60,15 +60,15 @@ struct SentAppend {
 /// A snapshot for a quarantined peer. It travels beside the entries, so that the peer still counts for
 /// commits.
 #[derive(Clone, Debug)]
-pub(super) struct Rebuild {
-    pub(super) transfer: Transfer,
+pub(in crate::engine::consensus) struct Rebuild {
+    pub(in crate::engine::consensus) transfer: Transfer,
     /// Whether a loss check is unanswered.
-    pub(super) is_checking: bool,
+    pub(in crate::engine::consensus) is_checking: bool,
 }
 
 /// How entries are sent to a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Mode {
+pub(in crate::engine::consensus) enum Mode {
     /// One append at a time, until one is accepted. `sent` is the send time of the one in flight.
     Probe { sent: Option<Time> },
     /// Appends are pipelined, each sent without waiting for the one before.
@@ -80,7 +80,7 @@ pub(super) enum Mode {
 impl Progress {
     /// A new leader assumes that the peer has its whole log, and knows of nothing that matches (Raft, figure
     /// 2).
-    pub(super) fn new(last: Index) -> Self {
+    pub(in crate::engine::consensus) fn new(last: Index) -> Self {
         Self {
             matched: 0,
             next: last + 1,
@@ -135,14 +135,14 @@ impl Progress {
         self.rebuild.is_some() && self.heard < Some(self.damaged_until)
     }
 
-    pub(super) fn transfer(&mut self) -> Option<&mut Transfer> {
+    pub(in crate::engine::consensus) fn transfer(&mut self) -> Option<&mut Transfer> {
         match &mut self.mode {
             Mode::Snapshot(transfer) => Some(transfer),
             _ => self.rebuild.as_mut().map(|rebuild| &mut rebuild.transfer),
         }
     }
 
-    pub(super) fn transfer_answered(&mut self) {
+    pub(in crate::engine::consensus) fn transfer_answered(&mut self) {
         match &mut self.rebuild {
             Some(rebuild) => rebuild.is_checking = false,
             None => self.answered(),
@@ -150,14 +150,19 @@ impl Progress {
     }
 
     /// Returns to one append at a time, from `next` or after the last match.
-    pub(super) fn probe(&mut self, next: Index) {
+    pub(in crate::engine::consensus) fn probe(&mut self, next: Index) {
         self.mode = Mode::Probe { sent: None };
         self.next = next.max(self.matched + 1);
         self.clear_inflight();
     }
 
     /// Whether to ask now about data sent at `since`. Unanswered checks back off exponentially.
-    pub(super) fn check_is_due(&mut self, since: Time, timeout: Duration, now: Time) -> bool {
+    pub(in crate::engine::consensus) fn check_is_due(
+        &mut self,
+        since: Time,
+        timeout: Duration,
+        now: Time,
+    ) -> bool {
         let backoff = timeout.saturating_mul(1 << self.unanswered_checks.min(3));
         let is_due = now.since(since.max(self.last_check)) >= backoff;
         if is_due {
@@ -168,32 +173,32 @@ impl Progress {
     }
 
     /// Whether resending costs no more than a loss check and its answer.
-    pub(super) fn has_little_in_flight(&self) -> bool {
+    pub(in crate::engine::consensus) fn has_little_in_flight(&self) -> bool {
         self.inflight_bytes <= 256
     }
 
-    pub(super) fn is_checking(&self) -> bool {
+    pub(in crate::engine::consensus) fn is_checking(&self) -> bool {
         self.rebuild.as_ref().map_or(self.unanswered_checks > 0, |rebuild| rebuild.is_checking)
     }
 
     /// The peer has answered, so no loss check is open.
-    pub(super) fn answered(&mut self) {
+    pub(in crate::engine::consensus) fn answered(&mut self) {
         self.unanswered_checks = 0;
     }
 
     /// Halves the window after a loss.
-    pub(super) fn lost_appends(&mut self) {
+    pub(in crate::engine::consensus) fn lost_appends(&mut self) {
         self.window = (self.window.min(self.inflight_bytes) / 2).max(WINDOW_BYTES_MIN);
     }
 
     /// Starts to pipeline appends after the last match.
-    pub(super) fn replicate(&mut self) {
+    pub(in crate::engine::consensus) fn replicate(&mut self) {
         self.mode = Mode::Replicate;
         self.next = self.matched + 1;
         self.clear_inflight();
     }
 
-    pub(super) fn sent(&mut self, last: Index, bytes: usize, now: Time) {
+    pub(in crate::engine::consensus) fn sent(&mut self, last: Index, bytes: usize, now: Time) {
         debug_assert_eq!(self.mode, Mode::Replicate, "only a peer whose log matches gets pipelined appends");
         self.inflight.push_back(SentAppend { last, bytes, at: now });
         self.inflight_bytes += bytes;
@@ -201,7 +206,7 @@ impl Progress {
     }
 
     /// Raises `matched`. A delayed acknowledgement never lowers it.
-    pub(super) fn acknowledged(&mut self, matched: Index) {
+    pub(in crate::engine::consensus) fn acknowledged(&mut self, matched: Index) {
         self.matched = self.matched.max(matched);
         self.next = self.next.max(self.matched + 1);
         while let Some(&SentAppend { bytes, .. }) =
@@ -214,17 +219,17 @@ impl Progress {
         }
     }
 
-    pub(super) fn has_room(&self, messages_max: usize, bytes_max: usize) -> bool {
+    pub(in crate::engine::consensus) fn has_room(&self, messages_max: usize, bytes_max: usize) -> bool {
         self.inflight.len() < messages_max && self.inflight_bytes < bytes_max.min(self.window)
     }
 
     /// The send time of the oldest append in flight, if it goes beyond `last`.
-    pub(super) fn oldest_inflight_beyond(&self, last: Index) -> Option<Time> {
+    pub(in crate::engine::consensus) fn oldest_inflight_beyond(&self, last: Index) -> Option<Time> {
         self.inflight.front().filter(|sent| sent.last > last).map(|sent| sent.at)
     }
 
     /// The send time of the oldest append in flight.
-    pub(super) fn oldest_inflight(&self) -> Option<Time> {
+    pub(in crate::engine::consensus) fn oldest_inflight(&self) -> Option<Time> {
         self.inflight.front().map(|sent| sent.at)
     }
 
