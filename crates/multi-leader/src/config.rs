@@ -43,7 +43,8 @@ pub struct Config {
     pub idle: Duration,
     /// Time beyond [`idle`](Self::idle) after which an unanswered request is resent. Use about ten round
     /// trips. It doubles with each resend, until the whole wait has doubled. Data in flight is not sent
-    /// again, so a slow link needs no larger value. Default: 1 s; minimum: 1 ms.
+    /// again, so a slow link needs no larger value. A pull is resent at once to a site that has just started.
+    /// Default: 1 s; minimum: 1 ms.
     pub resend_after: Duration,
     /// Maximum value size in bytes, up to 64 MiB. Default: 1 MiB.
     pub value_bytes_max: usize,

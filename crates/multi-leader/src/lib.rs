@@ -1,8 +1,3 @@
-//! [operations]: manual::operations
-//! [design]: manual::design
-//! [a wrong clock can decide which]: manual::design#wrong-clocks
-//! [limits the number of starts]: manual::design#growth-with-restarts
-//!
 #![cfg_attr(feature = "driver", doc = include_str!("../README.md"))]
 #![cfg_attr(not(feature = "driver"), doc = "Multi-leader (active-active) key-value replication.")]
 #![forbid(unsafe_code)]

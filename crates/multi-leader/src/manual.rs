@@ -3,11 +3,5 @@
 #[doc = include_str!("../docs/design.md")]
 pub mod design {}
 
-/// [alerts]: #repository
-/// [tell clusters apart]: crate::manual::design#cluster-identity
-/// [any replica]: #repository
-///
 #[doc = include_str!("../docs/operations.md")]
-///
-/// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 pub mod operations {}

@@ -142,7 +142,7 @@ impl Node {
             Payload::Pull(header, pull) => {
                 cx.peers.set_outdated(from, false);
                 if cx.admit(from, &header) {
-                    puller.reset_backoff(from);
+                    puller.on_pull(from, &header);
                     self.server.on_pull(cx, from, header.boot, pull);
                 }
             }

@@ -37,6 +37,8 @@ struct Upstream {
     received: Received,
     /// How many milliseconds the peer's wall clock is ahead; zero if that is within the tolerance.
     skew: i64,
+    /// The peer's process incarnation, when it was last heard.
+    boot: Option<u64>,
     /// The ID of the last pull. Each process incarnation starts at a different number.
     call: u64,
     /// The ID of the last answered pull. Later ones repeat one request, so a reply to any of them is
@@ -125,8 +127,15 @@ impl Puller {
         self.0.entry(peer).and_modify(|link| link.received.push(change));
     }
 
-    pub(crate) fn reset_backoff(&mut self, peer: NodeId) {
-        self.0.entry(peer).and_modify(|link| link.resends = 0);
+    /// Notes that `peer` runs. If it has just started, it has missed the open pull, which is then due again.
+    pub(crate) fn on_pull(&mut self, peer: NodeId, header: &Header) {
+        let Some(link) = self.0.get_mut(&peer) else { return };
+        link.resends = 0;
+        let is_new_process = link.boot.replace(header.boot) != Some(header.boot);
+        // A process omits its roster only after it has heard from this site.
+        if is_new_process && !header.roster.is_empty() {
+            link.last_sent = None;
+        }
     }
 
     /// The time of the next resend.
@@ -284,7 +293,8 @@ impl Upstream {
             if are_ages_old && !cx.config.policy().keeps_siblings() {
                 self.ages_asked = Some(cx.now);
             }
-        } else {
+        } else if self.last_sent.is_some() {
+            // Only a pull that has timed out backs off.
             self.resends = self.resends.saturating_add(1);
         }
         self.call += 1;
@@ -331,6 +341,7 @@ impl Upstream {
         self.last_sent = None;
         self.is_applying = true;
         self.is_obsolete = false;
+        self.boot = Some(header.boot);
         self.received.begin(header.boot);
         true
     }

@@ -37,7 +37,7 @@ use crate::maintenance::state_transfer::{StateTransfer, TransferSource};
 use crate::maintenance::storage_scan::{Maintenance, Offers, StorageScan};
 use crate::maintenance::sweep::Sweep;
 use crate::replication::context::Ctx;
-use crate::replication::context::metadata::Leftovers;
+use crate::replication::context::standing::Leftovers;
 use crate::replication::coordinator::Coordinator;
 use crate::replication::hinted_handoff::HintedHandoff;
 use crate::replication::membership::Membership;
@@ -45,15 +45,17 @@ use crate::replication::peers::Peers;
 use crate::replication::replica::{Job, Replica};
 use crate::replication::scan::Scans;
 #[cfg(feature = "driver")]
-use crate::replication::scan::listing::Keys;
+use crate::replication::scan::agreed::Agreed;
+#[cfg(feature = "driver")]
+use crate::replication::scan::listing::{Keys, Wanted};
 #[cfg(feature = "driver")]
 use crate::types::error::Error;
 use crate::types::io::{Input, Output};
-#[cfg(feature = "driver")]
-use crate::types::level::Level;
 use crate::types::message::Epoch;
 #[cfg(feature = "driver")]
 use crate::types::message::addresses::Addresses;
+#[cfg(feature = "driver")]
+use crate::types::operation::{Operation, OperationId};
 use crate::types::progress::Progress;
 use crate::types::view::View;
 
@@ -247,14 +249,20 @@ impl Node {
 impl Node {
     /// Starts a key listing. Its result appears in [`finished_lists`](Self::finished_lists) under the
     /// returned ID.
-    pub(crate) fn list(
-        &mut self,
-        from: quorate_storage::Key,
-        limit: usize,
-        level: Level,
-        deadline: Time,
-    ) -> u64 {
-        self.scans.start(&mut self.cx, from, limit, level, deadline)
+    pub(crate) fn list(&mut self, mut wanted: Wanted, deadline: Time) -> u64 {
+        // The handshakes may yet show that this node's records are out of date. Single reads wait for those.
+        if self.peers.is_starting() {
+            wanted.reads_end = Some(bytes::Bytes::new());
+        }
+        self.scans.start(&mut self.cx, wanted, deadline)
+    }
+
+    /// Starts the read of a listed key, on whose record replicas have agreed.
+    pub(crate) fn read_listed(&mut self, now: Time, id: OperationId, read: Operation, agreed: Agreed) {
+        self.cx.now = self.cx.now.max(now);
+        self.dirty = true;
+        self.coordinator.read_listed(&mut self.cx, &mut self.peers, id, read, agreed);
+        self.settle();
     }
 
     pub(crate) fn finished_lists(&mut self) -> Vec<(u64, Result<Keys, Error>)> {

@@ -106,6 +106,8 @@ pub(crate) struct Shared {
     running: Arc<OnceLock<Running>>,
     /// The search, if the start has not waited for it.
     search: Option<Task>,
+    /// What the search waits for, once it has lasted for the seed's timeout.
+    overdue: watch::Receiver<Option<String>>,
     pub(crate) gate: drain::Gate,
     pub(crate) observer: Observer<Status, Event>,
     /// Why the node may not serve.
@@ -223,6 +225,14 @@ impl Replicated for Store {
         let running = self.running_or_why_not().map_err(|why| UnsafeToStop::new(why.to_string()))?;
         running.stop_checks.reserve_stop(self, time).await
     }
+
+    /// Waits until it is safe, [drains](Store::drain) the node for up to 5 s, and then shuts down.
+    async fn shutdown_when_safe(&self, limit: Duration) -> Result<Stop, UnsafeToStop> {
+        quorate_driver::handle::reserve_shutdown(self, limit).await?;
+        // On a stalled disk, the drain would never end.
+        let _ = tokio::time::timeout(DRAIN_MAX, self.drain()).await;
+        Ok(quorate_driver::handle::Handle::shutdown(self).await)
+    }
 }
 
 impl fmt::Debug for Store {
@@ -250,10 +260,10 @@ pub enum StoreError {
     /// A [`Client`](crate::client::Client) has not reached a node, or the node has rejected it.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The empty node of a `quorate::Cluster` has not found or formed the store within the operation's
+    /// An empty node has not found or formed the store within the operation's
     /// timeout. The operation was not started.
     #[error(
-        "request not started: the node has not found or formed its cluster yet; its health says what it waits for"
+        "request not started: the node has not found or formed its cluster yet; its log says what it waits for"
     )]
     NoCluster,
 }
@@ -312,6 +322,9 @@ impl KeyspaceError {
 }
 
 quorate_core::impl_has_outcome!(KeyspaceError, StoreError);
+
+/// The longest drain before a safe shutdown. It is well within the reservation of the stop.
+const DRAIN_MAX: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {

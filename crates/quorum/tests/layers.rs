@@ -8,6 +8,7 @@ use quorate_test_support::layers::assert_layers;
 fn no_module_imports_from_a_higher_layer_or_in_a_cycle() {
     let layers: &[&[&str]] = &[
         &["types"],
+        &["upgrade"],
         &["hints", "replication"],
         &["maintenance"],
         &["node"],

@@ -1,6 +1,3 @@
-//! [operations]: manual::operations
-//! [design]: manual::design
-//!
 #![cfg_attr(feature = "driver", doc = include_str!("../README.md"))]
 #![cfg_attr(not(feature = "driver"), doc = "Single-leader (primary-backup) key-value replication.")]
 #![forbid(unsafe_code)]

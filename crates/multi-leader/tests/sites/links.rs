@@ -191,6 +191,22 @@ fn a_link_resumes_at_its_checkpoint_after_a_restart() {
     });
 }
 
+/// The first pull of site 1 is lost, and so is the open one at each restart. Its resend would take seconds.
+#[test]
+fn a_site_pulls_at_once_from_a_peer_that_has_started() {
+    seeds(0..5).check(|run| {
+        let mut world = sites(run, 2, &book(), |site| Topology::Line.links(2, site))?;
+        for count in 1..=3 {
+            world.crash(NodeId::new(2))?;
+            run_for(&mut world, Duration::from_millis(300))?;
+            world.start(NodeId::new(2))?;
+            ask(&mut world, 2, put(&count.to_string(), "value"));
+            world.demand("it arrives", Duration::from_millis(500), |world| stored(world, 1) == count)?;
+        }
+        Ok(())
+    });
+}
+
 /// Such sites would never converge, so they replicate nothing and report it until their policies match.
 #[test]
 fn sites_with_different_conflict_policies_refuse_each_other() {

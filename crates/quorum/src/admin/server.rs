@@ -8,7 +8,7 @@ use bytes::Bytes;
 use quorate_driver::Handle;
 use quorate_driver::network::Network;
 use quorate_storage::error::{StartError, WireError};
-use quorate_transport::{Access, Body, Incoming, Message, ProtocolId, Status, Transport};
+use quorate_transport::{Access, Body, Incoming, Message, ProtocolId, Status, StatusCode, Transport};
 
 use super::download::{Downloads, Scope};
 use super::wire::{Call, Failure, Report, Request, Response};
@@ -96,6 +96,10 @@ impl Service {
     ) -> Result<Body, Status> {
         // A request that is passed on arrives with a member's access, so this is its only check.
         access.require(call.request.access())?;
+        // An operator must not take the empty view of a node that searches for that of the cluster.
+        if !self.store.has_found_cluster() {
+            return Err(Status::new(StatusCode::Unsupported, "the node has not found its cluster yet"));
+        }
         let response = if call.target == self.store.0.node {
             self.run(call.request).await.map(|response| response.encode())
         } else {

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_storage::error::{InvalidConfig, StartError};
-use quorate_storage::internal::checksum::Location;
 use quorate_storage::{Key, KeyspaceId, Storage, Write};
 
 use super::stored::{MARKER, protected};
 use crate::types::config::Config;
+use crate::upgrade;
 
 const USUAL: KeyspaceId = KeyspaceId::new(0xffff_ff48);
 const SPARE: KeyspaceId = KeyspaceId::new(0xff48_494e);
@@ -41,8 +41,7 @@ pub(crate) fn choose(
     } else {
         for (name, bytes) in storage.scan(USUAL, &[], usize::MAX)?.records {
             let key = Key::new(USUAL, name.clone());
-            // A record in storage format 1 is not listed in `stored`, and has no such checksum.
-            let Some(hint) = Location::from(&key).verify(&bytes) else { continue };
+            let Some(hint) = upgrade::hint_unless_record(&key, &bytes) else { continue };
             batch.push(protected(Key::new(SPARE, name), &hint));
             batch.push(Write::Record { key, record: None });
         }

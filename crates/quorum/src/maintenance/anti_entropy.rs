@@ -26,9 +26,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, StoreId, Time};
-use quorate_storage::Key;
 use quorate_storage::internal::keys::{KeyHasher, KeyMap};
 use quorate_storage::reconcile::{Item, Secret, Summary};
+use quorate_storage::{Key, KeyspaceId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use self::push::PushQueue;
@@ -39,7 +39,7 @@ use crate::replication::context::Ctx;
 #[derive(Clone, Debug)]
 pub(crate) struct AntiEntropy {
     /// The summaries by replica set, whose nodes are sorted.
-    summaries: BTreeMap<Vec<NodeId>, Summary<Key>>,
+    summaries: BTreeMap<Vec<NodeId>, Summary<PackedKey>>,
     /// The changes that are not in the summaries yet.
     changed: KeyMap<Versions>,
     /// The keys of `changed`, oldest first.
@@ -60,6 +60,22 @@ pub(crate) struct AntiEntropy {
     /// Whether the storage scan has reported all records.
     is_enabled: bool,
     pub(crate) push: PushQueue,
+}
+
+/// A keyspace ID and a key in one allocation. The summaries hold one for each stored key, and a [`Key`] would
+/// take twice the space in their index, and a reference count.
+#[derive(Clone, Debug)]
+struct PackedKey(Box<[u8]>);
+
+impl PackedKey {
+    fn new(key: &Key) -> Self {
+        Self([&key.keyspace.get().to_le_bytes()[..], &key.bytes].concat().into())
+    }
+
+    fn unpack(&self) -> Key {
+        let (keyspace, bytes) = self.0.split_first_chunk().expect("it begins with the keyspace");
+        Key::new(KeyspaceId::new(u32::from_le_bytes(*keyspace)), Bytes::copy_from_slice(bytes))
+    }
 }
 
 /// A record's version in the summary, and its current one.
@@ -144,12 +160,12 @@ impl AntiEntropy {
             summary.remove(item(secret, &key, before));
         }
         if let Some(after) = after {
-            summary.insert(item(secret, &key, after), key);
+            summary.insert(item(secret, &key, after), PackedKey::new(&key));
         }
     }
 
     /// The summary of a replica set, created on demand.
-    fn summary(&mut self, cx: &Ctx, set: Vec<NodeId>) -> Option<&mut Summary<Key>> {
+    fn summary(&mut self, cx: &Ctx, set: Vec<NodeId>) -> Option<&mut Summary<PackedKey>> {
         let config = cx.config.anti_entropy?;
         if self.summaries.len() >= SUMMARIES_MAX && !self.summaries.contains_key(&set) {
             return None;
@@ -244,7 +260,7 @@ fn symbols(bytes: usize, members: usize, replicas: usize) -> usize {
     let others = members.saturating_sub(1) as u64;
     let chosen = replicas.min(members).saturating_sub(1) as u64;
     let sets = (0..chosen).fold(1_u64, |sets, at| sets.saturating_mul(others - at) / (at + 1));
-    (bytes as u64 / SYMBOL_BYTES / sets.max(1)).min(Summary::<Key>::SYMBOLS as u64) as usize
+    (bytes as u64 / SYMBOL_BYTES / sets.max(1)).min(Summary::<PackedKey>::SYMBOLS as u64) as usize
 }
 
 /// The maximum number of queued changes. Beyond it, each new change applies two old ones.

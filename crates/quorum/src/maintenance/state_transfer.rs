@@ -24,21 +24,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
 use quorate_storage::Key;
-use quorate_storage::io::Urgency;
 
 pub(crate) use self::checkpoint::Checkpoint;
 pub(crate) use self::lost::Lost;
 use self::merge::{Merges, refresh_time};
-use self::receiver::{Cursor, Transfer};
+pub(crate) use self::receiver::Mode;
+use self::receiver::{Cursor, Transfer, register};
 pub(crate) use self::source::{TransferSource, takes_incomplete};
-use crate::replication::context::metadata::Standing;
+use crate::replication::context::standing::Standing;
 use crate::replication::context::{Ctx, Deferred};
 use crate::replication::peers::Peers;
 use crate::replication::replica::Job;
 use crate::types::io::{Event, STATE_FILLING, STATE_STANDING};
+use crate::types::message::Epoch;
 use crate::types::message::control::Control;
 use crate::types::message::exchange::Page;
-use crate::types::message::{Body, Epoch};
 use crate::types::view::Zone;
 
 /// The receiving side of state transfer.
@@ -50,18 +50,6 @@ pub(crate) struct StateTransfer {
     merges: Merges,
     last_id: u64,
     pub(crate) lost: Lost,
-}
-
-/// What a transfer is for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Mode {
-    /// The node fetches and stores the keys that it lacks.
-    Pull,
-    /// Nothing is stored: a pull only shows that its source has caught up, before this node erases its
-    /// records.
-    Probe,
-    /// This node has caught up already, and merges the records of other replicas into its own.
-    Merge,
 }
 
 impl StateTransfer {
@@ -314,13 +302,6 @@ fn local_replicas(cx: &Ctx) -> Option<(Zone, usize)> {
 pub(crate) fn send_losses(cx: &mut Ctx, to: NodeId) {
     if let Some(losses) = cx.current_losses() {
         cx.send_control(to, Control::Losses(losses));
-    }
-}
-
-/// Tells the peers this node's store ID.
-fn register(cx: &mut Ctx) {
-    for peer in cx.peers() {
-        cx.send(peer, Body::Register { generation: cx.standing.generation }, Urgency::Normal);
     }
 }
 

@@ -22,7 +22,7 @@ use crate::maintenance::cleanup::Cleanup;
 use crate::maintenance::record_repair::RecordRepair;
 use crate::maintenance::tombstone_purge::TombstonePurge;
 use crate::replication::context::Ctx;
-use crate::replication::context::metadata::Leftovers;
+use crate::replication::context::standing::Leftovers;
 use crate::replication::replica::Replica;
 use crate::types::io::ScanId;
 use crate::types::keyspace::Manner;

@@ -5,7 +5,7 @@ use quorate_storage::io::Urgency;
 
 use super::Node;
 use crate::maintenance::state_transfer::send_losses;
-use crate::replication::context::metadata::Leftovers;
+use crate::replication::context::standing::Leftovers;
 use crate::replication::membership::{caught_up, roster};
 use crate::types::message::Epoch;
 use crate::types::message::control::{Control, Report};

@@ -206,7 +206,7 @@ impl Node {
             Body::Pong(ping) => peers.pong_received(cx, from, ping),
             Body::List(list) => self.scans.requested(cx, from, epoch, list),
             #[cfg(feature = "driver")]
-            Body::Listed(listed) => self.scans.listed(cx, from, epoch, listed),
+            Body::Listed(listed) => self.scans.listed(cx, from, store, epoch, listed),
             #[cfg(not(feature = "driver"))]
             Body::Listed(_) => {}
             Body::Control(control) => self.control_received(from, store, epoch, *control),
@@ -297,7 +297,7 @@ impl Node {
         } else if self.sweep.is_reading(id) {
             self.sweep.scanned(cx, maintenance, page);
         } else if self.scans.is_serving(id) {
-            self.scans.scanned(cx, id, page);
+            self.scans.scanned(cx, replica, id, page);
         } else {
             self.transfer_source.scanned(cx, &mut maintenance.repair, id, page);
         }

@@ -7,6 +7,7 @@ use quorate_storage::{Key, KeyspaceId};
 
 use super::Node;
 use super::catalog::Catalog;
+use crate::replication::scan::agreed::Agreed;
 use crate::types::operation::OperationId;
 
 /// What a backup that begins now contains.
@@ -50,10 +51,10 @@ impl Node {
 
     /// Starts a read of a key's whole record. Its result is an
     /// [`Output::Reply`](crate::types::io::Output::Reply).
-    pub(crate) fn export(&mut self, now: Time, id: OperationId, key: Key) {
+    pub(crate) fn export(&mut self, now: Time, id: OperationId, key: Key, agreed: Option<Box<Agreed>>) {
         self.cx.now = self.cx.now.max(now);
         self.dirty = true;
-        self.coordinator.export(&mut self.cx, &mut self.peers, id, key);
+        self.coordinator.export(&mut self.cx, &mut self.peers, id, key, agreed);
         self.settle();
     }
 }

@@ -1,7 +1,7 @@
 //! Whether a node should get requests.
 
 use super::Node;
-use crate::replication::context::metadata::Leftovers;
+use crate::replication::context::standing::Leftovers;
 
 /// The reasons that last until the operator acts.
 pub(crate) const NEEDS_OPERATOR: [&str; 7] =

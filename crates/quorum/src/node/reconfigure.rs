@@ -5,7 +5,7 @@ use quorate_core::{NodeId, StoreId};
 use super::Node;
 use crate::maintenance::state_transfer::{Mode, StateTransfer, send_losses};
 use crate::maintenance::storage_scan::Step;
-use crate::replication::context::metadata::Leftovers;
+use crate::replication::context::standing::Leftovers;
 use crate::replication::membership::{check_view, roster};
 use crate::replication::peers::Witness;
 use crate::types::io::Event;

@@ -2,7 +2,8 @@
 //!
 //! [`Node::new`] has these phases:
 //!
-//! 1. It [converts](upgrade) and decodes the [entries](states), and checks the configuration against them.
+//! 1. It [converts](crate::upgrade) and decodes the [entries](states), and checks the configuration against
+//!    them.
 //! 2. It drops what a restored backup cannot vouch for, and takes a new actor ID. Components
 //!    copy those values, so this precedes them.
 //! 3. It builds the context and the components, still without a view.
@@ -11,7 +12,6 @@
 //!    cannot leave a restore half handled, or a dot under an actor ID that was not stored.
 
 mod states;
-mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +31,7 @@ use super::catalog::{self, Catalog, Listed};
 use super::reconfigure::Origin;
 use crate::maintenance::state_transfer::StateTransfer;
 use crate::maintenance::storage_scan::Maintenance;
-use crate::replication::context::metadata::{Leftovers, Standing};
+use crate::replication::context::standing::{Leftovers, Standing};
 use crate::replication::context::{Backlog, ClockCheck, Ctx, Outbox};
 use crate::replication::membership::Membership;
 use crate::replication::peers::Peers;

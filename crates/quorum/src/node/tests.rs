@@ -2,6 +2,8 @@
 
 mod cluster;
 mod forged;
+#[cfg(feature = "driver")]
+mod listings;
 mod pulls;
 mod upgrade;
 

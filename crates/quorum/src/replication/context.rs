@@ -1,10 +1,12 @@
 //! The state that all components of a node share: its configuration, cluster view, clocks and outbox.
 
 mod backlog;
+mod clock_check;
 mod losses;
 pub(crate) mod metadata;
 mod outbox;
 mod silence;
+pub(crate) mod standing;
 mod time;
 mod unmerged;
 
@@ -16,9 +18,9 @@ use quorate_storage::io::Urgency;
 use quorate_storage::{Key, KeyspaceId};
 
 pub(crate) use self::backlog::Backlog;
-use self::metadata::{Leftovers, Standing};
+pub(crate) use self::clock_check::ClockCheck;
 pub(crate) use self::outbox::{Asker, Deferred, Outbox};
-pub(crate) use self::time::ClockCheck;
+use self::standing::{Leftovers, Standing};
 use crate::types::config::Config;
 use crate::types::error::Refusal;
 use crate::types::io::{Event, Output};
@@ -291,6 +293,12 @@ impl Ctx {
             self.send_view(from);
         }
         checked.is_ok()
+    }
+
+    /// Whether the storage has stalled, or has kept this node waiting for as long as a coordinator waits
+    /// before it asks again.
+    pub(crate) fn is_storage_overdue(&self) -> bool {
+        self.backlog.is_overdue(self.now, self.config.resend_after)
     }
 }
 

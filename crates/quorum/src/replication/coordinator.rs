@@ -49,10 +49,10 @@ use quorate_core::{Outcome, Time};
 use quorate_storage::Key;
 use quorate_storage::internal::keys::NumberMap;
 
-pub(crate) use self::background::Background;
 use self::consensus::Proposers;
 use self::hedging::Hedging;
 use self::late_acks::LateAcks;
+pub(crate) use self::pending::Background;
 use self::pending::{Origin, Pending, Phase};
 use self::read_repair::ReadRepairs;
 use self::round::{Entry, HedgeTimer, Round, State};
@@ -175,6 +175,8 @@ impl Coordinator {
         let count = match first {
             First::Everyone => usize::MAX,
             First::One => 1,
+            #[cfg(feature = "driver")]
+            First::Nobody => 0,
             First::Enough => round.enough(|node| cx.is_suspected(node)),
         };
         if let (AskFirst::Enough { hedge }, First::Enough) = (cx.config.ask, first) {
@@ -456,6 +458,9 @@ enum First {
     /// As many as meet the level. Hedges and resends ask the others.
     Enough,
     One,
+    /// The answers are known from a listing.
+    #[cfg(feature = "driver")]
+    Nobody,
 }
 
 const UNEXPECTED: &str = "the reply does not match the request";

@@ -21,7 +21,7 @@ use quorate_storage::io::Urgency;
 use self::agreement::Agreement;
 use self::submitted::{Submitted, begins_change};
 use crate::replication::context::Ctx;
-use crate::replication::context::metadata::Leftovers;
+use crate::replication::context::standing::Leftovers;
 use crate::replication::peers::{Peers, Witness};
 use crate::types::message::control::Votes;
 use crate::types::message::{Body, Epoch};

@@ -25,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use self::in_flight::{InFlight, Transfer};
 pub(crate) use self::marks::Marks;
 use crate::replication::context::Ctx;
-use crate::replication::context::metadata::Leftovers;
+use crate::replication::context::standing::Leftovers;
 use crate::types::error::OUTDATED;
 use crate::types::io::Event;
 use crate::types::message::addresses::Addresses;

@@ -35,7 +35,7 @@ use self::dot_requests::{DotRequests, Earlier};
 use self::drain::Drain;
 use self::held::{Change, Held};
 pub(crate) use self::ticket::Ticket;
-use crate::replication::context::metadata::Leftovers;
+use crate::replication::context::standing::Leftovers;
 use crate::replication::context::{Asker, ClockCheck, Ctx, Deferred, Role};
 use crate::types::error::Refusal;
 use crate::types::io::{Event, Output};
@@ -138,6 +138,11 @@ impl Replica {
     /// The number of requests that wait for a read or a sync.
     pub(crate) fn waiting(&self) -> usize {
         self.waiting
+    }
+
+    /// Whether all changes of a key's record are durable.
+    pub(crate) fn is_durable(&self, cx: &Ctx, key: &Key) -> bool {
+        !matches!(self.slots.get(key), Some(Slot::Held(held)) if !cx.outbox.is_durable(held.sequence))
     }
 
     /// Continues under a new actor ID, so that dots which this store has lost are not assigned again.

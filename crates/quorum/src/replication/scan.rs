@@ -1,6 +1,8 @@
-//! Lists the keys of a keyspace in order, for scans. A node answers its peers even without the `scan`
-//! feature.
+//! Lists the keys of a keyspace in order, with their small records, for scans and backups. A node answers its
+//! peers even without a driver.
 
+#[cfg(feature = "driver")]
+pub(crate) mod agreed;
 #[cfg(feature = "driver")]
 pub(crate) mod listing;
 
@@ -8,12 +10,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
-use quorate_storage::Scanned;
-use quorate_storage::internal::checksum::Location;
 use quorate_storage::internal::keys::after;
 use quorate_storage::io::Urgency;
+use quorate_storage::{Key, Scanned};
 
 use crate::replication::context::Ctx;
+use crate::replication::context::standing::Leftovers;
+use crate::replication::replica::Replica;
 use crate::types::io::ScanId;
 use crate::types::message::{Body, Epoch, List, Listed};
 use crate::types::record::{Record, Stored};
@@ -34,40 +37,69 @@ impl Scans {
         self.serving.contains_key(&scan)
     }
 
-    pub(crate) fn requested(&mut self, cx: &mut Ctx, from: NodeId, epoch: Epoch, list: List) {
+    pub(crate) fn requested(&mut self, cx: &mut Ctx, from: NodeId, epoch: Epoch, mut list: List) {
         if cx.accepts_epoch(from, epoch)
             && cx.standing.is_caught_up
             && cx.config.keyspaces.contains_key(&list.from.keyspace)
             && self.serving.len() < LISTS_MAX
         {
+            if !can_send_records(cx) {
+                list.records = 0;
+            }
             let bytes_max = (list.limit as usize).saturating_mul(1024).min(SCAN_BYTES_MAX);
             let (id, _) = cx.outbox.scan(list.from.clone(), bytes_max);
             self.serving.insert(id, (from, epoch, list));
         }
     }
 
-    pub(crate) fn scanned(&mut self, cx: &mut Ctx, id: ScanId, scanned: Scanned) {
+    pub(crate) fn scanned(&mut self, cx: &mut Ctx, replica: &Replica, id: ScanId, scanned: Scanned) {
         let Some((to, _, list)) = self.serving.remove(&id).filter(|(_, epoch, _)| *epoch == cx.epoch) else {
             return;
         };
-        let mut next = if scanned.ended { None } else { scanned.records.last().map(|(key, _)| after(key)) };
-        let is_deleted = |key: &Bytes, record: Bytes| {
-            let stored = Stored::decode(Location::record(list.from.keyspace, key), record);
-            Record::decode(&stored.record).is_ok_and(|record| record.holds_nothing())
-        };
-        let records = scanned.records.into_iter();
-        let mut keys = records.filter_map(|(key, record)| (!is_deleted(&key, record)).then_some(key));
-        let page = keys.by_ref().take(list.limit as usize).collect();
-        next = keys.next().or(next);
-        let listed = Listed { id: list.id, keys: page, next };
+        let next = if scanned.ended { None } else { scanned.records.last().map(|(key, _)| after(key)) };
+        let mut listed = Listed { id: list.id, keys: Vec::new(), next, records: Vec::new() };
+        let records_max = if can_send_records(cx) { list.records as usize } else { 0 };
+        for (key, stored) in scanned.records {
+            let key = Key::new(list.from.keyspace, key);
+            let bytes = Stored::decode((&key).into(), stored).record;
+            let record = Record::decode(&bytes);
+            if record.as_ref().is_ok_and(Record::holds_nothing) {
+                continue;
+            }
+            if listed.keys.len() >= list.limit as usize {
+                listed.next = Some(key.bytes);
+                break;
+            }
+            if listed.keys.len() < records_max && list.records_end.as_ref().is_none_or(|end| key.bytes < end)
+            {
+                // Only a record with which the replica would answer a read at once.
+                let is_sent = bytes.len() <= RECORD_BYTES_MAX
+                    && record.is_ok_and(|record| Some(record.manner()) == cx.manner_of(key.keyspace))
+                    && !cx.is_void(&bytes)
+                    && replica.is_durable(cx, &key);
+                listed.records.push(if is_sent { bytes } else { Bytes::new() });
+            }
+            listed.keys.push(key.bytes);
+        }
         #[cfg(feature = "driver")]
         if to == cx.config.node {
-            return self.listed(cx, to, cx.epoch, listed);
+            return self.listed(cx, to, cx.store, cx.epoch, listed);
         }
         cx.send_now(to, Body::Listed(listed), Urgency::Normal);
     }
 }
 
+/// Whether this node would answer a read of each key that it replicates. During a membership change, that
+/// depends on the key.
+fn can_send_records(cx: &Ctx) -> bool {
+    cx.standing.is_caught_up
+        && cx.standing.leftovers != Leftovers::Everything
+        && cx.view.next.is_none()
+        && cx.outbox.is_durable(cx.outbox.epoch_batch)
+}
+
+/// A larger record is cheaper to read by itself, because only one replica then sends it.
+const RECORD_BYTES_MAX: usize = 4 << 10;
 /// The maximum number of listings that a node coordinates, and that it serves.
 const LISTS_MAX: usize = 256;
 const SCAN_BYTES_MAX: usize = 256 << 10;

@@ -6,7 +6,7 @@ use quorate_core::{NodeId, Time};
 use tokio::sync::oneshot::Sender;
 
 use crate::node::Node;
-use crate::replication::scan::listing::Keys;
+use crate::replication::scan::listing::{Keys, Wanted};
 use crate::types::error::Error;
 use crate::types::procedure::{Completed, Procedure, ProcedureError, ProcedureId};
 
@@ -26,9 +26,7 @@ pub(crate) enum Command {
         reply: Reply<Completed, ProcedureError>,
     },
     List {
-        from: quorate_storage::Key,
-        limit: usize,
-        level: crate::types::level::Level,
+        wanted: Wanted,
         within: std::time::Duration,
         reply: Reply<Keys>,
     },
@@ -52,8 +50,8 @@ impl Commands {
             Command::Procedure { procedure, reply } => {
                 self.procedures.insert(core.start_procedure(now, procedure), reply);
             }
-            Command::List { from, limit, level, within, reply } => {
-                self.lists.insert(core.list(from, limit, level, now + within), reply);
+            Command::List { wanted, within, reply } => {
+                self.lists.insert(core.list(wanted, now + within), reply);
             }
         }
     }

@@ -5,15 +5,17 @@ mod map;
 mod set;
 
 use bytes::Bytes;
-use quorate_storage::KeyspaceId;
 use quorate_storage::error::WireError;
+use quorate_storage::{Key, KeyspaceId};
+use tokio::time::Instant;
 
 pub use self::counter::Counter;
 pub use self::map::Map;
 pub use self::set::Set;
-use super::handle::Handle;
+use super::handle::{Backend, Handle};
+use super::remote::protocol::{Request, Response};
 use super::{KeyspaceError, Store, StoreError};
-use crate::types::crdt::Update;
+use crate::types::crdt::{Fields, Update};
 use crate::types::keyspace::{DataType, Kind};
 use crate::types::operation::{Action, Done};
 
@@ -55,6 +57,25 @@ impl Handle {
         decode_state(self.run(key, Action::Read { level: self.read }).await?, decode)
     }
 
+    /// Reads the entries with one name: a set's member, or the values of a map's field.
+    pub(super) async fn read_entry(&self, key: Bytes, name: &[u8]) -> Result<Fields, StoreError> {
+        let started = Instant::now();
+        if let Backend::Remote(client) = &self.backend {
+            let key = Key::new(self.keyspace, key.clone());
+            let name = Bytes::copy_from_slice(name);
+            let request = Request::Entry { kind: self.kind, key, name, level: self.read };
+            let extract = |response| match response {
+                Response::Entry(snapshot) => Fields::from_bytes(snapshot).ok(),
+                _ => None,
+            };
+            if let Some(entry) = Box::pin(client.call_if_known(&request, self.within, extract)).await? {
+                return Ok(entry);
+            }
+        }
+        let done = self.remaining(started).run(key, Action::Read { level: self.read }).await?;
+        decode_state(done, |state| Fields::decode_those(state, |other| other == name))
+    }
+
     async fn update(&self, key: Bytes, update: Update) -> Result<(), StoreError> {
         if update.is_empty() {
             return Ok(());
@@ -64,7 +85,10 @@ impl Handle {
 }
 
 /// A key without a record has the default value.
-pub(super) fn decode_state<T: Default>(done: Done, decode: Decode<T>) -> Result<T, StoreError> {
+pub(super) fn decode_state<T: Default>(
+    done: Done,
+    decode: impl FnOnce(Bytes) -> Result<T, WireError>,
+) -> Result<T, StoreError> {
     match done.single() {
         Ok(Some(state)) => decode(state).map_err(|error| StoreError::Codec(error.to_string())),
         Ok(None) => Ok(T::default()),

@@ -121,7 +121,7 @@ impl Disk {
                 run.newest = Some(id);
             }
             Job::Output(Output::Load { key }) => {
-                if run.unwritten.has(&key) {
+                if run.unwritten.last_write_of(&key).is_some() {
                     run.unwritten.write_to(storage)?;
                 }
                 let record = storage.get(&key)?;
@@ -206,17 +206,29 @@ impl Disk {
 }
 
 impl Unwritten {
-    fn add(&mut self, mut batch: Vec<Write>, storage: &mut dyn Storage) -> Result<(), StorageError> {
-        self.bytes += batch.iter().map(write_bytes).sum::<usize>();
-        self.writes.append(&mut batch);
+    fn add(&mut self, batch: Vec<Write>, storage: &mut dyn Storage) -> Result<(), StorageError> {
+        for write in batch {
+            let bytes = write_bytes(&write);
+            // Concurrent updates of one set or map each write its whole record. The writes become one atomic
+            // batch, so only the last counts. For a small record, the search costs more than it saves.
+            let earlier = match &write {
+                Write::Record { key, .. } if bytes >= REPLACING_BYTES_MIN => self.last_write_of(key),
+                _ => None,
+            };
+            self.bytes += bytes;
+            match earlier {
+                Some(at) => self.bytes -= write_bytes(&std::mem::replace(&mut self.writes[at], write)),
+                None => self.writes.push(write),
+            }
+        }
         if self.writes.len() >= UNWRITTEN_MAX || self.bytes >= UNWRITTEN_BYTES_MAX {
             self.write_to(storage)?;
         }
         Ok(())
     }
 
-    fn has(&self, wanted: &Key) -> bool {
-        self.writes.iter().any(|write| matches!(write, Write::Record { key, .. } if key == wanted))
+    fn last_write_of(&self, wanted: &Key) -> Option<usize> {
+        self.writes.iter().rposition(|write| matches!(write, Write::Record { key, .. } if key == wanted))
     }
 
     fn write_to(&mut self, storage: &mut dyn Storage) -> Result<(), StorageError> {
@@ -285,3 +297,31 @@ fn log_hint_failure<T>(result: Result<T, StorageError>) -> Option<T> {
 /// Each read searches the unwritten records.
 const UNWRITTEN_MAX: usize = 512;
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
+const REPLACING_BYTES_MIN: usize = 2 << 10;
+
+#[cfg(test)]
+mod tests {
+    use quorate_core::StoreId;
+    use quorate_storage::{KeyspaceId, SimulatedStorage};
+
+    use super::*;
+
+    #[test]
+    fn only_the_last_large_record_of_a_key_is_written() {
+        let write = |name: &'static str, version: Option<u8>| Write::Record {
+            key: Key::new(KeyspaceId::new(1), name),
+            record: version.map(|version| vec![version; 100_000].into()),
+        };
+        let mut storage = SimulatedStorage::new(StoreId::new(1));
+        let mut unwritten = Unwritten::default();
+        for version in 0..64 {
+            unwritten.add(vec![write("a", Some(version))], &mut storage).unwrap();
+        }
+        unwritten
+            .add(vec![write("b", Some(1)), write("b", None), write("b", Some(2))], &mut storage)
+            .unwrap();
+        assert_eq!(storage.unsynced(), 0);
+        assert!(unwritten.writes == [write("a", Some(63)), write("b", Some(1)), write("b", Some(2))]);
+        assert_eq!(unwritten.bytes, unwritten.writes.iter().map(write_bytes).sum::<usize>());
+    }
+}

@@ -1,5 +1,5 @@
-//! Backs the whole store up into one file: lists its keys page by page, and reads each key's record from a
-//! quorum.
+//! Backs the whole store up into one file: lists its records page by page, and reads those from a quorum on
+//! which the listing has not agreed.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -17,6 +17,8 @@ use super::commands::Command;
 use super::host::Request;
 use super::{Store, StoreError};
 use crate::node::export::Contents;
+use crate::replication::scan::agreed::Agreed;
+use crate::replication::scan::listing::Wanted;
 use crate::types::io::STATE_CATALOG;
 use crate::types::level::Level;
 use crate::types::operation::Done;
@@ -27,7 +29,7 @@ impl Store {
     /// Writes all keys of the store to one new file, while the store keeps serving. Call it on any one node.
     ///
     /// The file has each write that was acknowledged at [`Level::QUORUM`] before the call. It is no snapshot:
-    /// a later write may be in it or not. The call reads each key from a quorum, 64 keys at a time, so it
+    /// a later write may be in it or not. The call reads each key from a quorum, a page at a time, so it
     /// works while a minority of the replicas is down. It leaves out a keyspace only if too few members have
     /// that keyspace for any quorum, as at the start of an upgrade that adds one.
     ///
@@ -73,13 +75,13 @@ impl Store {
     }
 
     /// Returns the write that restores a key, unless the key has no value.
-    async fn export(&self, key: Key) -> Result<Option<Write>, BackupError> {
+    async fn export(&self, key: Key, agreed: Option<Box<Agreed>>) -> Result<Option<Write>, BackupError> {
         if self.0.gate.is_closed() {
             return Err(BackupError::NotRunning);
         }
         let failed = |error| unavailable(&key, error);
         let running = self.running().ok_or(BackupError::NotRunning)?;
-        let answer = running.driver.call(|reply| Request::Export { key: key.clone(), reply }).await;
+        let answer = running.driver.call(|reply| Request::Export { key: key.clone(), agreed, reply }).await;
         let result = answer.map_err(|error| failed(StoreError::unanswered(error)))?;
         let success = result.map_err(|failure| failed(failure.error.into()))?;
         let Done::Value(Some(record)) = success.done else { return Ok(None) };
@@ -99,7 +101,7 @@ pub(crate) struct Export {
     /// The file's only metadata entry, until it is written.
     catalog: Option<Write>,
     /// The keys that have been listed and not read yet.
-    listed: VecDeque<Key>,
+    listed: VecDeque<(Key, Option<Box<Agreed>>)>,
     /// Where the listing of each unfinished keyspace continues.
     unlisted: VecDeque<Key>,
 }
@@ -139,20 +141,21 @@ impl Export {
             let Some(from) = self.unlisted.pop_front() else {
                 return self.check_keyspaces().await.map(|()| None);
             };
-            let listing =
-                self.store.list(from.clone(), LISTED_MAX, Level::QUORUM, self.store.0.operation_max);
+            let wanted =
+                Wanted { from: from.clone(), limit: LISTED_MAX, reads_end: None, level: Level::QUORUM };
+            let listing = self.store.list(wanted, self.store.0.operation_max);
             let (keys, next) = listing.await.map_err(|error| unavailable(&from, error))?;
-            self.listed.extend(keys.into_iter().map(|key| Key::new(from.keyspace, key)));
+            self.listed.extend(keys.into_iter().map(|(key, agreed)| (Key::new(from.keyspace, key), agreed)));
             if let Some(next) = next {
                 self.unlisted.push_front(Key::new(from.keyspace, next));
             }
         }
         let keys = self.listed.drain(..self.listed.len().min(READS_MAX));
-        let reads = Vec::from_iter(keys.map(|key| self.store.export(key)));
+        let reads = Vec::from_iter(keys.map(|(key, agreed)| self.store.export(key, agreed)));
         Ok(Some(try_join_all(reads).await?.into_iter().flatten().collect()))
     }
 
-    /// The reads have renewed what this node knows of its peers, which may have been out of date at the start.
+    /// The listings have renewed what this node knows of its peers, which may have been out of date at the start.
     async fn check_keyspaces(&self) -> Result<(), BackupError> {
         let Contents { catalog, .. } = self.store.backup_contents().await?;
         let Some(added) = catalog.0.iter().find(|listed| !self.keyspaces.contains(&listed.keyspace)) else {

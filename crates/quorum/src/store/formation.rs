@@ -16,11 +16,11 @@ use futures_util::future::{Either, select};
 use quorate_core::{Backoff, NodeId, StoreId};
 use quorate_driver::init::{AWAITS_INIT, Enrolment};
 use quorate_driver::network::Network;
-use quorate_driver::seed::{ADDRESSES_MAX, Findings, Listed, Obstacle, meet, require_dial};
+use quorate_driver::seed::{ADDRESSES_MAX, Findings, Listed, Obstacle, meet};
 use quorate_storage::error::{StartError, WireError};
 use quorate_storage::internal::LOG_TARGET;
 use quorate_transport::{Incoming, NodeIdentity, ProtocolId, Status, StatusCode, Transport};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -61,7 +61,8 @@ struct Search<'a> {
     state: SharedState,
 }
 
-/// Returns the view with which the node starts, and whether it is among those that bootstrap it.
+/// Returns the view with which the node starts, and whether it is among those that bootstrap it. After the
+/// seed's timeout, `overdue` gets what the search waits for.
 pub(super) async fn find_cluster(
     transport: &Arc<dyn Transport>,
     protocol: ProtocolId,
@@ -69,8 +70,8 @@ pub(super) async fn find_cluster(
     enrolment: &Enrolment,
     Member { node, host, zone }: Member,
     replicas: u8,
+    overdue: &watch::Sender<Option<String>>,
 ) -> Result<Found, StartError> {
-    require_dial(&**transport).map_err(|error| StartError::Formation(error.to_string()))?;
     let state = SharedState::default();
     let (found, mut answers) = mpsc::channel(1);
     let address = own_address(&**transport).0.remove(&node).unwrap_or_default().1;
@@ -112,13 +113,23 @@ pub(super) async fn find_cluster(
     let registered = Network::serve(Arc::clone(transport), protocol, on_message, on_call);
     let _network = registered.map_err(|error| StartError::Transport(error.to_string()))?;
     let search = Search { transport: &**transport, protocol, seed, enrolment, replicas, state };
-    match timeout(seed.timeout, select(pin!(answers.recv()), pin!(search.form(node)))).await {
-        Ok(Either::Left((Some(found), _)) | Either::Right((found, _))) => Ok(found),
-        Ok(Either::Left((None, _))) => Err(StartError::Transport("the transport has shut down".to_owned())),
-        Err(_) => Err(StartError::Formation(match search.state.lock().obstacle.take() {
-            Some(obstacle) => describe(obstacle, seed),
-            None => "no search has ended; check the name and the addresses".to_owned(),
-        })),
+    let (answer, formed) = (pin!(answers.recv()), pin!(search.form(node)));
+    let mut end = select(answer, formed);
+    let mut wait = seed.timeout;
+    loop {
+        match timeout(wait, &mut end).await {
+            Ok(Either::Left((Some(found), _)) | Either::Right((found, _))) => return Ok(found),
+            Ok(Either::Left((None, _))) => {
+                return Err(StartError::Transport("the transport has shut down".to_owned()));
+            }
+            Err(_) => {
+                overdue.send_replace(Some(match &search.state.lock().obstacle {
+                    Some(obstacle) => describe(obstacle.clone(), seed),
+                    None => "no search has ended; check the name and the addresses".to_owned(),
+                }));
+                wait = seed.interval;
+            }
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::host::Request;
 use super::remote::{Connection, protocol};
 use super::{Session, Store, StoreError};
+use crate::replication::scan::agreed::Agreed;
 use crate::types::keyspace::Kind;
 use crate::types::level::{Level, Sloppy};
 use crate::types::operation::{Action, Context, Done, Failure, Operation, Success};
@@ -63,13 +64,25 @@ impl Handle {
 
     /// Runs an operation. Once started, it continues even if the future is dropped.
     pub(super) async fn run(&self, key: impl Into<Bytes>, action: Action) -> Result<Done, StoreError> {
+        self.run_with(key.into(), action, None).await
+    }
+
+    /// Runs an operation. A read takes `agreed` for the replicas' answers.
+    pub(super) async fn run_with(
+        &self,
+        key: Bytes,
+        action: Action,
+        agreed: Option<Box<Agreed>>,
+    ) -> Result<Done, StoreError> {
         let given = self.session.as_ref().map(Session::begin).transpose()?;
         let key = Key::new(self.keyspace, key);
         let (result, token) = match &self.backend {
-            Backend::Local(store) => match store.operate(key, action, given.clone(), self.within).await? {
-                Ok(Success { done, session }) => (Ok(done), session),
-                Err(Failure { error, session }) => (Err(error.into()), session),
-            },
+            Backend::Local(store) => {
+                match store.operate(key, action, given.clone(), self.within, agreed).await? {
+                    Ok(Success { done, session }) => (Ok(done), session),
+                    Err(Failure { error, session }) => (Err(error.into()), session),
+                }
+            }
             Backend::Remote(client) => {
                 let request =
                     protocol::Request::Operate { kind: self.kind, key, action, session: given.clone() };
@@ -113,6 +126,7 @@ impl Store {
         action: Action,
         session: Option<Token>,
         within: Duration,
+        agreed: Option<Box<Agreed>>,
     ) -> Result<Result<Success, Failure>, StoreError> {
         if self.0.gate.is_closed() {
             return Err(StoreError::NotRunning);
@@ -120,7 +134,10 @@ impl Store {
         let (running, within) = self.running_within(within).await?;
         let operation = Operation { key, action, deadline: Time::MAX, session };
         let (reply, answer) = oneshot::channel();
-        running.driver.send(Request::Operate { operation, within, reply }).map_err(StoreError::unanswered)?;
+        running
+            .driver
+            .send(Request::Operate { operation, within, agreed, reply })
+            .map_err(StoreError::unanswered)?;
         answer.await.map_err(|_| StoreError::Stopped)
     }
 }

@@ -28,6 +28,7 @@ use super::outage::{NO_QUORUM, Outage};
 use super::outlets::Outlets;
 use crate::node::fitness::{JOINING, NEEDS_OPERATOR};
 use crate::node::{Node, Status};
+use crate::replication::scan::agreed::Agreed;
 use crate::types::error::{Error, OUTDATED, Refusal, remedy_for_mismatch};
 use crate::types::io::{Event, Input, Output};
 use crate::types::message::Epoch;
@@ -41,11 +42,14 @@ pub(crate) enum Request {
     Operate {
         operation: Operation,
         within: Duration,
+        /// For the read of a key that a scan has listed.
+        agreed: Option<Box<Agreed>>,
         reply: Reply,
     },
     /// Reads a key's whole record for a backup.
     Export {
         key: quorate_storage::Key,
+        agreed: Option<Box<Agreed>>,
         reply: Reply,
     },
     /// It is answered once the node has drained. It has no priority, so it follows the operations that were
@@ -340,17 +344,20 @@ impl Host for StoreHost {
             Request::Operate { reply, .. } if self.draining.is_some() => {
                 let _ = reply.send(Err(Error::Refused(Refusal::Overloaded).into()));
             }
-            Request::Operate { mut operation, within, reply } => {
+            Request::Operate { mut operation, within, agreed, reply } => {
                 let id = self.await_reply(reply);
                 operation.deadline = now + within;
                 self.outage.started(&operation.action);
                 #[cfg(feature = "metrics")]
                 self.metrics.started(id, now);
-                cx.handle(Input::Operate { id, operation });
+                match agreed {
+                    Some(agreed) => cx.core_mut().read_listed(now, id, operation, *agreed),
+                    None => cx.handle(Input::Operate { id, operation }),
+                }
             }
-            Request::Export { key, reply } => {
+            Request::Export { key, agreed, reply } => {
                 let id = self.await_reply(reply);
-                cx.core_mut().export(now, id, key);
+                cx.core_mut().export(now, id, key, agreed);
             }
             Request::Drain(reply) => {
                 let callers = self.draining.get_or_insert_default();

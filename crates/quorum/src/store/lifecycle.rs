@@ -14,8 +14,8 @@ use crate::types::view::View;
 
 /// # Status and shutdown
 impl Store {
-    /// Waits until the node's [`health`](crate::Handle::health) check passes. There is no timeout: a new node
-    /// waits for its state transfer, and for members that are down. A node whose only fault is a wrong clock
+    /// Waits until the node's [`health`](crate::Handle::health) check passes. A new node waits without a
+    /// limit for its state transfer, and for members that are down. A node whose only fault is a wrong clock
     /// is ready, because that affects only last-writer-wins keys.
     ///
     /// ```
@@ -35,9 +35,10 @@ impl Store {
     /// # Errors
     ///
     /// Says what to do if the node has stopped, is no member and is not adding itself, or is rejected by its
-    /// cluster. A removed node first hands over its records.
+    /// cluster. A removed node first hands over its records. The call also fails if an empty node has found no
+    /// cluster within [`Seed::timeout`](crate::Seed::timeout); that node keeps searching.
     pub async fn ready(&self) -> Result<(), Unhealthy> {
-        let running = self.after_search().await.map_err(Unhealthy::stopped)?;
+        let running = self.found_in_time().await?;
         let is_final = |unfit: &Option<&str>| unfit.is_none_or(|reason| NEEDS_OPERATOR.contains(&reason));
         match self.0.unfit.clone().wait_for(is_final).await.map(|unfit| *unfit) {
             Ok(None | Some(CLOCK_AHEAD | CLOCK_BEHIND)) => running.driver.health(),
@@ -80,8 +81,8 @@ impl Store {
         }
     }
 
-    /// Returns a copy of the current membership view. Takes a lock. It has no members while the empty
-    /// node of a `quorate::Cluster` searches for the store.
+    /// Returns a copy of the current membership view. Takes a lock. It has no members while an empty node
+    /// searches for its cluster.
     pub fn view(&self) -> View {
         self.0.view.borrow().clone()
     }

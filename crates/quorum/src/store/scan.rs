@@ -1,4 +1,5 @@
-//! Paged key scans: a listing of candidate keys, then an ordinary read of each.
+//! Paged key scans: a listing of candidate keys, then a read of each. The listing has the replicas' small
+//! records, so those reads send no message unless the replicas differ.
 
 mod range;
 
@@ -16,12 +17,11 @@ use super::Consensus;
 use super::commands::Command;
 use super::crdt::{Counter, Map, Set, decode_state};
 use super::handle::{Backend, Handle};
-use super::remote::protocol::{Request, Response};
+use super::remote::protocol::{PageEntry, Request, Response, encoded_len};
 use super::{Causal, LastWriter, Register, Siblings, Store, StoreError};
-use crate::replication::scan::listing::Keys;
+use crate::replication::scan::listing::{Candidate, Keys, Wanted};
 use crate::types::crdt::{Fields, Members, count_from_bytes};
 use crate::types::keyspace::Manner;
-use crate::types::level::Level;
 use crate::types::operation::{Action, Change, Done};
 
 /// One page of a key scan.
@@ -122,6 +122,9 @@ scan_range!(Counter, Result<i64, StoreError>, |done| {
     Some(decode_state(done, count_from_bytes)).filter(|count| *count != Ok(0))
 });
 
+/// The keys of a page, and the start of the next one.
+type ReadPage = (Vec<PageEntry>, Option<Bytes>);
+
 fn only_value(done: Done) -> Option<Bytes> {
     done.single().unwrap_or_default()
 }
@@ -135,35 +138,117 @@ impl Handle {
         found: fn(Done) -> Option<V>,
     ) -> Result<RangePage<V>, StoreError> {
         let started = Instant::now();
-        let (mut keys, next) = self.list(range.start(), limit).await?;
-        keys.retain(|key| range.contains(key));
-        let read = match self.kind.manner() {
-            Manner::Causal | Manner::LastWriter => Action::Read { level: self.read },
-            Manner::Register => Action::ReadRegister,
-            Manner::Consensus => Action::Change(Change::Read),
+        let (page, next) = match self.ask_for_page(&range, limit).await? {
+            Some(page) => page,
+            None => self.after(started).read_page(&range, limit, None).await?,
         };
-        let mut entries = Vec::with_capacity(keys.len());
-        for keys in keys.chunks(READS_MAX) {
-            let handle = Self { within: self.within.saturating_sub(started.elapsed()), ..self.clone() };
-            let reads = keys.iter().map(|key| Box::pin(handle.run(key.clone(), read.clone())));
-            for (key, done) in keys.iter().zip(join(reads).await) {
-                entries.extend(found(done?).map(|value| (key.clone(), value)));
-            }
+        let unread = Vec::from_iter(
+            page.iter().filter(|(_, done)| done.is_none()).map(|(key, _)| (key.clone(), None)),
+        );
+        let mut unread = unread.into_iter();
+        let mut read = Vec::new();
+        while unread.len() > 0 {
+            read.extend(self.after(started).read_some(&mut unread).await?);
+        }
+        let mut read = read.into_iter().map(|(_, done)| done);
+        let mut entries = Vec::with_capacity(page.len());
+        for (key, done) in page {
+            let done = done.or_else(|| read.next());
+            entries.extend(done.and_then(found).map(|value| (key, value)));
         }
         let next = next.filter(|next| range.contains(next));
         Ok(RangePage { entries, rest: next.map(|next| range.starting_at(next)) })
     }
 
-    async fn list(&self, from: &Bytes, limit: usize) -> Result<Keys, StoreError> {
-        // No key is longer, so the rest cannot affect the order.
-        let from = Key::new(self.keyspace, from.slice(..from.len().min(Key::BYTES_MAX + 1)));
+    /// Has a node read a client's page. Returns `None` for a local handle, if the node cannot do that, and in a
+    /// session, whose token each read needs and advances.
+    async fn ask_for_page(&self, range: &KeyRange, limit: usize) -> Result<Option<ReadPage>, StoreError> {
+        let (Backend::Remote(client), None) = (&self.backend, &self.session) else { return Ok(None) };
+        let request = Request::Page {
+            kind: self.kind,
+            from: Key::new(self.keyspace, shortened(range.start())),
+            end: range.end.as_ref().map(shortened),
+            limit: u32::try_from(limit).unwrap_or(u32::MAX),
+            level: self.read,
+        };
+        let extract = |response| match response {
+            Response::Page { entries, next } => Some((entries, next)),
+            _ => None,
+        };
+        client.call_if_known(&request, self.within, extract).await
+    }
+
+    /// Lists a page, and reads its keys.
+    ///
+    /// A client's page has a `bytes_max`. Its reads end when the results fill that, or when they have taken half
+    /// of their time. The client reads the rest, and may have more time than it gave this call.
+    pub(super) async fn read_page(
+        &self,
+        range: &KeyRange,
+        limit: usize,
+        bytes_max: Option<usize>,
+    ) -> Result<ReadPage, StoreError> {
+        let started = Instant::now();
+        let (mut keys, next) = self.list(range, limit).await?;
+        keys.retain(|(key, _)| range.contains(key));
+        let mut entries = Vec::with_capacity(keys.len());
+        let mut keys = keys.into_iter();
+        let mut bytes = 0;
+        let mut is_full = false;
+        let mut is_late = false;
+        let listed = Instant::now();
+        let patience = self.after(started).within / 2;
+        while keys.len() > 0 && !is_full && !is_late {
+            for (key, done) in self.after(started).read_some(&mut keys).await? {
+                if let Some(bytes_max) = bytes_max {
+                    bytes += key.len() + encoded_len(&done);
+                    is_full = bytes > bytes_max;
+                }
+                entries.push((key, (!is_full).then_some(done)));
+            }
+            is_late = bytes_max.is_some() && listed.elapsed() >= patience;
+        }
+        entries.extend(keys.map(|(key, _)| (key, None)));
+        Ok((entries, next))
+    }
+
+    /// This handle, with the part of the page's timeout that remains.
+    fn after(&self, started: Instant) -> Self {
+        Self { within: self.within.saturating_sub(started.elapsed()), ..self.clone() }
+    }
+
+    /// Reads the next [`READS_MAX`] keys.
+    async fn read_some(
+        &self,
+        keys: &mut impl Iterator<Item = Candidate>,
+    ) -> Result<Vec<(Bytes, Done)>, StoreError> {
+        let read = match self.kind.manner() {
+            Manner::Causal | Manner::LastWriter => Action::Read { level: self.read },
+            Manner::Register => Action::ReadRegister,
+            Manner::Consensus => Action::Change(Change::Read),
+        };
+        let mut reads = Vec::new();
+        for (key, agreed) in keys.take(READS_MAX) {
+            let reading = self.run_with(key.clone(), read.clone(), agreed);
+            reads.push(Box::pin(async move { Ok((key, reading.await?)) }));
+        }
+        join(reads.into_iter()).await.into_iter().collect()
+    }
+
+    async fn list(&self, range: &KeyRange, limit: usize) -> Result<Keys, StoreError> {
+        let from = Key::new(self.keyspace, shortened(range.start()));
         match &self.backend {
-            Backend::Local(store) => store.list(from, limit, self.read, self.within).await,
+            Backend::Local(store) => {
+                let reads_end = range.end.as_ref().map(shortened);
+                store.list(Wanted { from, limit, reads_end, level: self.read }, self.within).await
+            }
             Backend::Remote(client) => {
                 let limit = u32::try_from(limit).unwrap_or(u32::MAX);
                 let request = Request::List { kind: self.kind, from, limit, level: self.read };
                 let extract = |response| match response {
-                    Response::Listed { keys, next } => Some((keys, next)),
+                    Response::Listed { keys, next } => {
+                        Some((keys.into_iter().map(|key| (key, None)).collect(), next))
+                    }
                     _ => None,
                 };
                 client.call(&request, self.within, extract).await.map_err(|failed| failed.error)
@@ -173,16 +258,15 @@ impl Handle {
 }
 
 impl Store {
-    pub(super) async fn list(
-        &self,
-        from: Key,
-        limit: usize,
-        level: Level,
-        within: Duration,
-    ) -> Result<Keys, StoreError> {
+    pub(super) async fn list(&self, wanted: Wanted, within: Duration) -> Result<Keys, StoreError> {
         let (_, within) = self.running_within(within).await?;
-        self.command(|reply| Command::List { from, limit, level, within, reply }).await
+        self.command(|reply| Command::List { wanted, within, reply }).await
     }
+}
+
+/// Cuts the bound of a range. No key is longer, so the rest cannot affect the order.
+fn shortened(bound: &Bytes) -> Bytes {
+    bound.slice(..bound.len().min(Key::BYTES_MAX + 1))
 }
 
 /// Runs futures concurrently and returns their outputs in order.

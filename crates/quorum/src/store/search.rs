@@ -1,9 +1,10 @@
-//! What a [`Store`] does while its node searches for its cluster. Only `quorate::Cluster` returns a handle that
-//! early.
+//! What a [`Store`] does while its node searches for its cluster.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use quorate_core::Outcome;
 use quorate_driver::handle::{Stop, Unhealthy};
 use quorate_storage::StorageError;
@@ -40,6 +41,20 @@ impl Store {
         }
         let stop = self.0.search.as_ref().expect("a node searches until it runs").stopped().await;
         self.running().ok_or(stop)
+    }
+
+    /// Like [`after_search`](Self::after_search), but it fails once the search has lasted for the seed's timeout.
+    pub(super) async fn found_in_time(&self) -> Result<&Running, Unhealthy> {
+        let mut overdue = self.0.overdue.clone();
+        let found = pin!(self.after_search());
+        let late = pin!(async { overdue.wait_for(Option::is_some).await.ok()?.clone() });
+        let found = match select(found, late).await {
+            Either::Left((found, _)) => found,
+            Either::Right((Some(obstacle), _)) => return Err(Unhealthy::new(obstacle)),
+            // The search has ended in time.
+            Either::Right((None, found)) => found.await,
+        };
+        found.map_err(Unhealthy::stopped)
     }
 
     /// Ends the search, and returns the node if it has started nevertheless.

@@ -4,11 +4,15 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use quorate_transport::{Body, Handler, Incoming, NodeIdentity, Status, StatusCode};
 
 use super::commands::Command;
+use super::handle::{Backend, Handle};
 use super::remote::protocol::{Fault, Request, Response};
+use super::scan::KeyRange;
 use super::{Shared, Store};
+use crate::replication::scan::listing::Wanted;
 use crate::types::operation::Failure;
 
 #[derive(Default)]
@@ -28,6 +32,11 @@ impl Server {
             return Err(Fault::NotRunning);
         }
         let check = |keyspace, kind| store.check(keyspace, kind).map_err(Fault::from);
+        let reader = |keyspace, kind, read| {
+            check(keyspace, kind)?;
+            let handle = Handle::new(Backend::Local(store.clone()), keyspace, kind);
+            Ok::<_, Fault>(Handle { read, within, ..handle })
+        };
         match request {
             Request::Members => {
                 // The answer comes from the node's task, so a stalled node gives none.
@@ -42,7 +51,7 @@ impl Server {
             }
             Request::Operate { kind, key, action, session } => {
                 check(key.keyspace, kind)?;
-                Ok(match store.operate(key, action, session, within).await? {
+                Ok(match store.operate(key, action, session, within, None).await? {
                     Ok(success) => Response::Done(success),
                     Err(Failure { error, session }) => {
                         Response::Failed { fault: Fault::Operation(error), session }
@@ -51,8 +60,21 @@ impl Server {
             }
             Request::List { kind, from, limit, level } => {
                 check(from.keyspace, kind)?;
-                let (keys, next) = store.list(from, limit as usize, level, within).await?;
-                Ok(Response::Listed { keys, next })
+                // The client reads the keys with calls of their own, so this node reads none.
+                let wanted = Wanted { from, limit: limit as usize, reads_end: Some(Bytes::new()), level };
+                let (keys, next) = store.list(wanted, within).await?;
+                Ok(Response::Listed { keys: keys.into_iter().map(|(key, _)| key).collect(), next })
+            }
+            Request::Page { kind, from, end, limit, level } => {
+                let handle = reader(from.keyspace, kind, level)?;
+                let range = KeyRange { start: from.bytes, end };
+                let (entries, next) =
+                    Box::pin(handle.read_page(&range, limit as usize, Some(PAGE_BYTES_MAX))).await?;
+                Ok(Response::Page { entries, next })
+            }
+            Request::Entry { kind, key, name, level } => {
+                let handle = reader(key.keyspace, kind, level)?;
+                Ok(Response::Entry(Box::pin(handle.read_entry(key.bytes, &name)).await?.to_bytes()))
             }
             #[cfg(feature = "typed")]
             Request::Encoding { kind, keyspace, allows_bincode } => {
@@ -90,3 +112,6 @@ impl Handler for Server {
         false
     }
 }
+
+/// The most bytes of values in one response. The client reads the other keys of its page one by one.
+const PAGE_BYTES_MAX: usize = 512 << 10;

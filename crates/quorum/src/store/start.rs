@@ -118,7 +118,7 @@ impl Store {
 impl Builder {
     /// For most clusters: finds the node's cluster behind a name. All nodes get the same seed, on every start.
     ///
-    /// With empty storage, [`start`](Self::start) waits until a member answers, or until `quorate-admin init` or
+    /// With empty storage, the node searches until a member answers, or until `quorate-admin init` or
     /// [`init`](crate::init()) creates the cluster. A node that the cluster lacks then adds itself; wait with
     /// [`Store::ready`]. One that was removed does not. A restart needs no other process to be up.
     ///
@@ -156,8 +156,8 @@ impl Builder {
         self
     }
 
-    /// Names the store for `init`, and keeps this node from forming it if there is a `bootstrap_ban`. It is only
-    /// for `quorate::Cluster`.
+    /// Names the store for `init`, and keeps this node from forming it if there is a `bootstrap_ban`. Its search
+    /// has no timeout. It is only for `quorate::Cluster`.
     #[doc(hidden)]
     #[must_use]
     pub fn of_service(mut self, name: &str, bootstrap_ban: Option<&'static str>) -> Self {
@@ -278,7 +278,11 @@ impl Builder {
         self
     }
 
-    /// Starts the node on the current Tokio runtime.
+    /// Starts the node on the current Tokio runtime. It does not wait for the other nodes.
+    ///
+    /// With a [`seed`](Self::seed) and empty storage, the node then searches for its cluster. The handle's calls
+    /// wait for that within their timeout, and [`Store::ready`] waits for the whole search. If the search fails,
+    /// the node stops, and [`Store::ready`] and [`Store::ended`] give the reason.
     ///
     /// # Cancel safety
     ///
@@ -287,17 +291,9 @@ impl Builder {
     /// # Errors
     ///
     /// Fails if the configuration is invalid or does not fit the transport, the storage cannot be read, the
-    /// protocol ID is in use, new storage finds no cluster through its seed in time, or the system's random
-    /// number generator fails. Nothing is left running.
+    /// protocol ID is in use, or the system's random number generator fails. Nothing is left running.
     pub async fn start(self) -> Result<Store, StartError> {
         self.start_boxed().await
-    }
-
-    /// Like [`start`](Self::start), but an empty node searches for its cluster after the call has returned, and
-    /// for as long as that takes. An error from then on stops the node. It is only for `quorate::Cluster`.
-    #[doc(hidden)]
-    pub fn start_without_waiting(self) -> BoxFuture<'static, Result<Store, StartError>> {
-        Box::pin(self.recover_and_search_later())
     }
 
     /// The box makes this crate compile the driver. Otherwise each crate that awaits the start would.

@@ -1,6 +1,8 @@
 //! The state, updates and encoding of sets, maps and counters (CRDTs).
 
 mod codec;
+mod entries;
+mod observed;
 mod snapshot;
 mod state;
 #[cfg(test)]

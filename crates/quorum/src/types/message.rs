@@ -171,6 +171,10 @@ pub(crate) struct List {
     pub(crate) id: u64,
     pub(crate) from: Key,
     pub(crate) limit: u32,
+    /// How many of those keys should come with their records. A node on the previous release sends none.
+    pub(crate) records: u32,
+    /// No record is wanted for this key or a later one.
+    pub(crate) records_end: Option<Bytes>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -179,6 +183,8 @@ pub(crate) struct Listed {
     pub(crate) keys: Vec<Bytes>,
     /// The first key that was not examined, unless the keyspace has ended.
     pub(crate) next: Option<Bytes>,
+    /// The durable records of the first keys. One that the sender leaves out is empty.
+    pub(crate) records: Vec<Bytes>,
 }
 
 /// The role of an anti-entropy message.

@@ -5,18 +5,22 @@
 //! route of those writes.
 
 mod codec;
+mod digests;
 mod duplicates;
+mod sibling;
 mod stored;
 
 pub(crate) use codec::{put_ordinal, put_proposal, put_writes, read_proposal, read_writes};
+pub use digests::record_version;
+pub(crate) use digests::{Traits, copy_digest, digest};
 pub(crate) use duplicates::{find_write, visible_siblings, write_id, write_ids};
+pub(crate) use sibling::Sibling;
 pub(crate) use stored::{SUFFIX_BYTES, Stored};
 
 use bytes::{Bytes, BytesMut};
 use quorate_clocks::DottedSet;
 use quorate_core::Time;
-use quorate_storage::error::WireError;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::types::crdt::State;
 use crate::types::error::Refusal;
@@ -33,20 +37,6 @@ pub(crate) enum Record {
     Consensus(Acceptor),
     /// A set, map or counter. Its keyspace is in causal mode.
     Crdt(Box<State>),
-}
-
-/// One of the concurrent values of a causal key.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub(crate) struct Sibling {
-    /// `None` if it is a deletion.
-    pub(crate) value: Option<Bytes>,
-    pub(crate) dependencies: Dependencies,
-    /// The write ID, if a second replica may have been asked to assign a dot. Otherwise zero.
-    pub(crate) write: u64,
-    /// The IDs of the latest writes that it replaced, newest first. See [`duplicates`].
-    pub(crate) replaced: Vec<u64>,
-    /// The deletion time in seconds since the Unix epoch; zero if unknown.
-    pub(crate) deleted: u32,
 }
 
 /// The value with the latest timestamp.
@@ -127,17 +117,6 @@ pub(crate) enum Takeover {
     Whole,
 }
 
-/// The properties of a record that do not depend on its consistency mode.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub(crate) struct Traits {
-    /// The version that anti-entropy compares. `None` if the record has nothing that another replica could
-    /// lack.
-    pub(crate) version: Option<u128>,
-    /// For a tombstone, the deletion time in seconds since the Unix epoch, or zero.
-    pub(crate) tombstone: Option<u32>,
-    pub(crate) reclaimable: Option<Reclaimable>,
-}
-
 /// What a record could shed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum Reclaimable {
@@ -146,24 +125,6 @@ pub(crate) enum Reclaimable {
     /// Its earlier generations, once the current one has too many writers and removed dots. This is their
     /// number.
     Metadata(usize),
-}
-
-impl Traits {
-    /// The traits of a record with this encoding.
-    pub(crate) fn of(record: Option<&Record>, bytes: Option<&Bytes>) -> Self {
-        let Some(record) = record else { return Self::default() };
-        let version = match record {
-            // Acceptors' promises may differ, so they are not part of the version.
-            Record::Consensus(acceptor) if acceptor.accepted.ballot == Ordinal::ZERO => None,
-            Record::Consensus(acceptor) => {
-                let mut proposal = BytesMut::new();
-                put_proposal(&mut proposal, &acceptor.accepted);
-                Some(xxh3_128(&proposal))
-            }
-            _ => Some(digest(bytes)),
-        };
-        Self { version, tombstone: version.and(record.tombstone()), reclaimable: record.reclaimable() }
-    }
 }
 
 impl Record {
@@ -269,7 +230,7 @@ impl Record {
             Self::Register(tagged) => tagged.value.iter().cloned().collect(),
             Self::Consensus(acceptor) => acceptor.accepted.value.iter().cloned().collect(),
             Self::Crdt(state) => {
-                let mut out = BytesMut::new();
+                let mut out = BytesMut::with_capacity(state.encoded_len());
                 state.encode(&mut out);
                 vec![out.freeze()]
             }
@@ -366,37 +327,5 @@ impl Acceptor {
     }
 }
 
-/// The digest of a record as it is stored: 128 bits, so that equal digests mean equal records. Zero without
-/// one.
-pub(crate) fn digest(record: Option<&Bytes>) -> u128 {
-    record.map_or(0, |bytes| xxh3_128(bytes).max(1))
-}
-
-/// The digest by which state transfer and handover compare an intact record. A copy of an acceptor's state
-/// has that of its original.
-pub(crate) fn copy_digest(bytes: &Bytes, manner: Manner) -> u128 {
-    match (manner == Manner::Consensus).then(|| Record::decode_checked(bytes, manner)) {
-        Some(Ok(Record::Consensus(acceptor))) if acceptor.is_copy => {
-            digest(Some(&Record::Consensus(Acceptor { is_copy: false, ..acceptor }).encode()))
-        }
-        _ => digest(Some(bytes)),
-    }
-}
-
 #[cfg(test)]
 mod tests;
-
-/// Returns a digest of a stored record's version, for checking convergence from outside the cluster.
-///
-/// Converged replicas have equal digests, although their bytes can differ in local write times and Paxos
-/// promises. `None` is equivalent to no record.
-///
-/// # Errors
-///
-/// Fails if the record is corrupt.
-pub fn record_version(record: &Bytes) -> Result<Option<u128>, WireError> {
-    // Without the key, only the record's own checksum can be verified.
-    let suffix = if Record::check(record).is_ok() { 0 } else { SUFFIX_BYTES };
-    let record = record.slice(..record.len().saturating_sub(suffix));
-    Ok(Traits::of(Some(&Record::decode(&record)?), Some(&record)).version)
-}

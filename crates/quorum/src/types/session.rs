@@ -15,6 +15,7 @@ use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+pub(crate) use self::forgotten::Floor;
 use self::forgotten::Forgotten;
 use self::version::VersionOf;
 use crate::types::version::{Seen, Stamp};
@@ -172,18 +173,6 @@ struct Entry {
     /// Whether a quorum is known to have it.
     settled: bool,
     version: VersionOf,
-}
-
-/// The minimum read level for a key that the session may have evicted.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
-pub(crate) enum Floor {
-    /// Any level.
-    #[default]
-    Any,
-    /// A quorum.
-    Quorum,
-    /// All replicas.
-    All,
 }
 
 impl Dependencies {

@@ -1,6 +1,7 @@
 //! Planned stops under updates.
 
 use quorate_quorum::error::StoreError;
+use quorate_quorum::handle::Replicated;
 use quorate_transport::faulty::{Faults, Faulty};
 
 use super::*;
@@ -46,6 +47,23 @@ async fn a_draining_node_finishes_its_own_calls_and_the_updates_of_other_coordin
     let views = cluster.store(1).counter(VIEWS).unwrap();
     assert_eq!(views.get("20").await.unwrap(), 3);
     assert_eq!(views.get("40").await.unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_safe_shutdown_fails_no_update_of_another_coordinator() {
+    let cluster = slow_cluster().await;
+    let views = cluster.store(1).counter(VIEWS).unwrap();
+    let calls = Vec::from_iter((0..400_u64).map(|key| {
+        let views = views.clone();
+        tokio::spawn(async move {
+            sleep(Duration::from_millis(key * 2)).await;
+            views.increment(key.to_string(), 1).await
+        })
+    }));
+    cluster.store(4).shutdown_when_safe(Duration::from_secs(60)).await.unwrap();
+    for call in calls {
+        call.await.unwrap().unwrap();
+    }
 }
 
 #[tokio::test(start_paused = true)]

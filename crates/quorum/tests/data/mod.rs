@@ -6,6 +6,7 @@ mod backups;
 mod client;
 mod clocks;
 mod compaction;
+mod costs;
 mod counters;
 mod drain;
 mod expiry;

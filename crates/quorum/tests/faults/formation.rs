@@ -40,7 +40,21 @@ async fn start_with(
     let config =
         Config::for_node(member).keyspace(NAMES, Keyspace::LAST_WRITER).keyspace(LOCKS, Keyspace::CONSENSUS);
     let transport = Arc::new(network.links.join_at(config.node, place));
-    Store::builder(transport, disk.clone(), config).wall(network.wall).seed(seed).start().await
+    let store = Store::builder(transport, disk.clone(), config).wall(network.wall).seed(seed).start().await?;
+    after_search(store).await
+}
+
+/// Waits until the node has found its cluster. After the seed's timeout, it stops the node.
+pub(super) async fn after_search(store: Store) -> Result<Store, StartError> {
+    tokio::select! {
+        biased;
+        found = store.found_cluster() => found.expect("the search does not fail"),
+        Err(why) = store.ready() => {
+            store.shutdown().await;
+            return Err(StartError::Formation(why.to_string()));
+        }
+    }
+    Ok(store)
 }
 
 async fn start(network: &Network, node: u64, place: &str, disk: &SimulatedStorage) -> Store {
@@ -101,6 +115,41 @@ async fn processes_form_one_cluster_in_whichever_order_they_start() {
             );
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_returns_without_the_other_nodes_and_its_calls_wait_for_them() {
+    let network = network(&["a", "b", "c"]);
+    let start = async |node: u64, place: &str| {
+        let config = Config::for_node(node).keyspace(NAMES, Keyspace::LAST_WRITER);
+        let transport = Arc::new(network.links.join_at(config.node, place));
+        let builder = Store::builder(transport, disk(node.into()), config).wall(network.wall);
+        timeout(Duration::from_secs(1), builder.seed(seed_of(3)).start()).await.unwrap().unwrap()
+    };
+    let first = start(1, "a").await;
+    assert!(first.health().is_err());
+    assert_eq!(
+        names(&first).put("name", "early").await.unwrap_err(),
+        quorate_quorum::error::StoreError::NoCluster
+    );
+    let _others = (start(2, "b").await, start(3, "c").await);
+    names(&first).put("name", "ada").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_finds_no_cluster_in_time_says_why_and_keeps_searching() {
+    let network = network(&["a", "b", "c"]);
+    let transport = Arc::new(network.links.join_at(NodeId::new(1), "a"));
+    let config =
+        Config::for_node(1).keyspace(NAMES, Keyspace::LAST_WRITER).keyspace(LOCKS, Keyspace::CONSENSUS);
+    let builder = Store::builder(transport, disk(1), config).wall(network.wall);
+    let alone = builder.seed(seed_of(3)).start().await.unwrap();
+    let why = alone.ready().await.unwrap_err();
+    assert!(!why.is_stopped() && why.to_string().contains("memory:b has not answered"), "{why}");
+    let disks = [2, 3].map(disk);
+    let _others = tokio::join!(start(&network, 2, "b", &disks[0]), start(&network, 3, "c", &disks[1]));
+    alone.found_cluster().await.unwrap();
+    alone.ready().await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

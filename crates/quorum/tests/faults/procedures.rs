@@ -27,7 +27,8 @@ async fn start_new(network: &Network, node: u64, view: &View) -> Store {
 /// Starts a node whose seed lists only the node `seed`.
 async fn join(network: &Network, node: u64, disk: &SimulatedStorage, seed: u64) -> Result<Store, StartError> {
     let config = config_of_new(node, &View::new(3, members([node])));
-    network.builder(disk, config).seed(Seed::new(format!("memory:{seed}"), 3)).start().await
+    let store = network.builder(disk, config).seed(Seed::new(format!("memory:{seed}"), 3)).start().await?;
+    super::formation::after_search(store).await
 }
 
 fn ids(view: &View) -> Vec<u64> {

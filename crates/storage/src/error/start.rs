@@ -20,8 +20,8 @@ pub enum StartError {
     /// The system's random number generator failed.
     #[error("node not started: the system's random number generator failed: {0}")]
     Random(String),
-    /// New storage has neither found a cluster behind its seed nor formed one in time. The text gives the
-    /// reason.
+    /// New storage has a seed, but the node cannot search for its cluster, as on a transport that cannot dial.
+    /// The text gives the reason.
     #[error("node not started: it could not join or form a cluster: {0}")]
     Formation(String),
 }

@@ -23,7 +23,7 @@ use crate::{Key, KeyspaceId, Recovered, Scanned, Storage, StorageError, Write};
 ///
 /// Each batch is one transaction, unless you turn on the [journal](RedbOptions::journal). A sync makes all
 /// earlier batches durable with one or two `fdatasync` calls. The file is 1.5 to 4 times the size of the
-/// records. redb also keeps a [cache](RedbOptions::cache_bytes) of up to 1 GiB.
+/// records. redb also keeps a [cache](RedbOptions::cache_bytes) of up to 64 MiB by default.
 ///
 /// # Disk space
 ///
@@ -73,12 +73,12 @@ pub struct RedbOptions {
 
 impl Default for RedbOptions {
     fn default() -> Self {
-        Self { cache_bytes: 1 << 30, has_journal: false }
+        Self { cache_bytes: 64 << 20, has_journal: false }
     }
 }
 
 impl RedbOptions {
-    /// Sets the memory for redb's page cache, in bytes. Default: 1 GiB. Any value is valid.
+    /// Sets the memory for redb's page cache, in bytes. Default: 64 MiB. Any value is valid.
     ///
     /// The cache fills as pages are read, and opening reads all of them. A smaller one costs more reads from
     /// the operating system. During a [compaction](Redb#disk-space), the new file has a second cache of this
@@ -96,7 +96,7 @@ impl RedbOptions {
     /// Those records are as durable as without a journal. Later calls move them to the main table: a busy
     /// sync moves twice as much as it writes, and a health check up to 512 records.
     ///
-    /// - The journal holds up to about 16 MiB or 65,000 records. That takes up to 25 MiB of memory, and adds
+    /// - The journal holds up to about 16 MiB or 65,000 records. That takes up to about 28 MiB of memory, and adds
     ///   up to about 40 MiB to the file. Each record is written twice, so records of many kilobytes gain
     ///   nothing.
     /// - Dropping the storage moves all records to the main table, and so does opening the file without a

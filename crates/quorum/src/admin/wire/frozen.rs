@@ -70,7 +70,7 @@ fn requests_and_responses_are_frozen() {
 
 proptest! {
     #[test]
-    fn a_reports_replica_settings_follow_the_fields_of_release_0_1_5(wanted: u8, max: u8) {
+    fn a_reports_replica_settings_follow_its_older_fields(wanted: u8, max: u8) {
         let Response::Report(report) = responses().remove(1).0 else { unreachable!("the second is a report") };
         let earlier = Response::Report(report.clone()).encode();
         let response = Response::Report(Report { replicas: Some(ReplicaSettings { wanted, max }), ..report });

@@ -11,11 +11,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
-use quorate_storage::Key;
 use quorate_storage::io::Urgency;
 use quorate_storage::reconcile::{Found, Initiator, ReconcileError, Responder, Step, Steps, Summary, Symbol};
 
-use super::{AntiEntropy, CHANGES_PER_TURN};
+use super::{AntiEntropy, CHANGES_PER_TURN, PackedKey};
 use crate::replication::context::Ctx;
 use crate::types::io::Event;
 use crate::types::message::{Body, Message, Say};
@@ -222,7 +221,7 @@ impl AntiEntropy {
     fn step_initiator(
         &mut self,
         cx: &mut Ctx,
-        work: impl FnOnce(&mut Initiator, &Summary<Key>, &mut Steps) -> Result<Step, ReconcileError>,
+        work: impl FnOnce(&mut Initiator, &Summary<PackedKey>, &mut Steps) -> Result<Step, ReconcileError>,
     ) {
         let Some(outgoing) = &mut self.outgoing else { return };
         let Some(summary) = self.summaries.get(&outgoing.set) else { return };
@@ -304,7 +303,7 @@ impl AntiEntropy {
             let summary = self.summaries.get(&to_send.set);
             let symbol = to_send.symbols.pop_front();
             if let Some(key) = symbol.zip(summary).and_then(|(symbol, summary)| summary.get(symbol)) {
-                self.push.add(to_send.to, key.clone());
+                self.push.add(to_send.to, key.unpack());
             }
             if to_send.symbols.is_empty() {
                 self.work.to_send.pop_front();

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use quorate_core::{NodeId, Time};
 
-use super::{AUTOMATIC, Run};
+use super::run::{AUTOMATIC, Run};
 use crate::replication::context::Ctx;
 use crate::replication::membership::Membership;
 use crate::replication::peers::Peers;

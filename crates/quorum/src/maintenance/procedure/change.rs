@@ -2,7 +2,7 @@
 
 use quorate_core::NodeId;
 
-use super::{AUTOMATIC, Run, Step};
+use super::run::{AUTOMATIC, Run, Step};
 use crate::replication::context::Ctx;
 use crate::replication::membership::Membership;
 use crate::replication::membership::agreement::renumbered;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::{NodeId, Time};
 
-use super::AUTOMATIC;
+use super::run::AUTOMATIC;
 use crate::replication::context::Ctx;
 use crate::replication::membership::Membership;
 use crate::replication::peers::Peers;

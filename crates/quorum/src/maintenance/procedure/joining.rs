@@ -1,7 +1,7 @@
 //! Adds a node that has found a cluster behind its seed. Once a view lists the node, the members complete the
 //! change.
 
-use super::Run;
+use super::run::Run;
 use crate::replication::context::Ctx;
 use crate::replication::membership::Membership;
 use crate::replication::peers::Peers;

@@ -10,7 +10,7 @@ use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::{Reader, ReaderExt};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Cursor;
+use super::receiver::Cursor;
 use crate::replication::context::Ctx;
 use crate::types::config::Config;
 use crate::types::message::Epoch;

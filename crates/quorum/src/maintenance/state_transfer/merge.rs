@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use quorate_core::{NodeId, Time};
 use quorate_storage::Key;
 
-use super::{Cursor, Mode, StateTransfer, Transfer};
+use super::StateTransfer;
+use super::receiver::{Cursor, Mode, Transfer};
 use crate::replication::context::Ctx;
 use crate::replication::membership::caught_up;
 use crate::replication::peers::Peers;

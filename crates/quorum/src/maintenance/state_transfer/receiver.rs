@@ -9,12 +9,24 @@ use quorate_storage::io::Urgency;
 
 use super::lost::Lost;
 use super::set_aside::{SetAside, are_all_new_replicas, copy};
-use super::{Mode, register};
 use crate::replication::context::{Asker, Ctx, Role};
 use crate::replication::peers::Peers;
 use crate::replication::replica::Job;
+use crate::types::message::Body;
 use crate::types::message::exchange::{Exchange, Page, Pull, Scope};
 use crate::types::view::Zone;
+
+/// What a transfer is for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Mode {
+    /// The node fetches and stores the keys that it lacks.
+    Pull,
+    /// Nothing is stored: a pull only shows that its source has caught up, before this node erases its
+    /// records.
+    Probe,
+    /// This node has caught up already, and merges the records of other replicas into its own.
+    Merge,
+}
 
 #[derive(Clone, Debug)]
 pub(super) struct Transfer {
@@ -301,3 +313,10 @@ const SILENCES_MAX: u32 = TRIES + 2;
 const SILENCES_OF_DEAD: u64 = 40;
 /// The most bytes of keys in one pull.
 const BATCH_BYTES: usize = 64 << 10;
+
+/// Tells the peers this node's store ID.
+pub(super) fn register(cx: &mut Ctx) {
+    for peer in cx.peers() {
+        cx.send(peer, Body::Register { generation: cx.standing.generation }, Urgency::Normal);
+    }
+}

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_core::NodeId;
 use quorate_storage::Key;
 
-use crate::replication::context::metadata::Leftovers;
+use crate::replication::context::standing::Leftovers;
 use crate::replication::context::{Asker, Ctx};
 use crate::replication::replica::Job;
 use crate::types::message::exchange::Exchange;

@@ -15,9 +15,9 @@ use quorate_storage::internal::wire::Reader;
 use quorate_storage::internal::{restored, retired};
 use quorate_storage::{Recovered, StateName};
 
-use super::upgrade;
 use crate::maintenance::state_transfer::{Checkpoint, Lost};
-use crate::replication::context::metadata::{Standing, Views};
+use crate::replication::context::metadata::Views;
+use crate::replication::context::standing::Standing;
 use crate::replication::peers::{Marks, origin};
 use crate::replication::replica::{Counters, DotsEntry};
 use crate::types::config::{Config, Start};
@@ -32,6 +32,7 @@ use crate::types::message::control::Votes;
 use crate::types::message::losses::Losses;
 use crate::types::roster::{Roster, read_roster};
 use crate::types::view::{Plan, PlannedView, View};
+use crate::upgrade;
 
 /// The decoded entries.
 pub(super) struct States {
@@ -124,7 +125,9 @@ impl States {
             (Some(roster), ..) => {
                 roster.stores.values().any(|known| known.1 == store) && !roster.has(config.node, store)
             }
-            (None, Some(view), Some(standing)) => upgrade::is_of_other_node(config.node, view, standing),
+            (None, Some(view), Some(standing)) => {
+                upgrade::is_of_other_node(config.node, view, standing.is_caught_up)
+            }
             _ => false,
         };
         if is_foreign {

@@ -14,12 +14,12 @@ use crate::types::message::exchange::{Exchange, Pull, Scope};
 use crate::types::message::{Body, Message};
 
 /// Passes node 1 a message from node 2.
-fn send(cluster: &mut SansIoCluster, body: Body) {
+pub(super) fn send(cluster: &mut SansIoCluster, body: Body) {
     let message = Message { store: status(cluster, 2).store, epoch: status(cluster, 1).epoch, body };
     cluster.input(NodeId::new(1), Input::Message { from: NodeId::new(2), message });
 }
 
-fn in_flight(cluster: &SansIoCluster) -> impl Iterator<Item = Body> {
+pub(super) fn in_flight(cluster: &SansIoCluster) -> impl Iterator<Item = Body> {
     cluster.mail.iter().map(|(_, _, bytes)| Message::decode(bytes.clone()).unwrap().body)
 }
 

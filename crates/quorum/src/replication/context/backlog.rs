@@ -1,8 +1,10 @@
 //! Notices that this node's storage has stopped completing its work.
 
+use std::time::Duration;
+
 use quorate_core::Time;
 
-use super::{Ctx, Outbox};
+use super::outbox::Outbox;
 
 /// How long the node has been waiting for its storage.
 #[derive(Clone, Debug, Default)]
@@ -41,14 +43,11 @@ impl Backlog {
             self.writes_since.get_or_insert(now);
         }
     }
-}
 
-impl Ctx {
-    /// Whether no read, or no write, has ended for as long as a coordinator waits before it asks again, or
-    /// the node reports a stalled disk.
-    pub(crate) fn is_storage_overdue(&self) -> bool {
-        let is_overdue = |since: Time| self.now.since(since) >= self.config.resend_after;
-        let Backlog { loads, loads_since, writes_since, is_stalled } = self.backlog;
+    /// Whether no read, or no write, has ended for `limit`, or the node reports a stalled disk.
+    pub(super) fn is_overdue(&self, now: Time, limit: Duration) -> bool {
+        let is_overdue = |since: Time| now.since(since) >= limit;
+        let Self { loads, loads_since, writes_since, is_stalled } = *self;
         is_stalled || (loads > 0 && is_overdue(loads_since)) || writes_since.is_some_and(is_overdue)
     }
 }

@@ -5,22 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::{NodeId, Time};
 
-use super::{ANSWER_WAIT, Ctx};
+use super::{ANSWER_WAIT, ClockCheck, Ctx};
 use crate::types::record::Record;
-
-/// How this node's wall clock compares with the other members' clocks. It decides whether the node issues
-/// timestamps.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ClockCheck {
-    /// It is not known to differ from most of them by more than `drift_max`.
-    Agrees,
-    /// Too few peers have reported a clock to confirm it. That takes half of the members, and at least two.
-    Unknown,
-    /// Handshakes in flight will show whether it is too far ahead.
-    Pending,
-    Ahead(Duration),
-    Behind(Duration),
-}
 
 impl Ctx {
     pub(crate) fn seconds(&self) -> Option<u32> {

@@ -6,26 +6,12 @@ use quorate_core::NodeId;
 use quorate_storage::Key;
 
 use super::Coordinator;
-use super::pending::{Origin, Pending, Target};
+use super::pending::{Background, Origin, Pending, Target};
 use crate::replication::context::Ctx;
 use crate::types::keyspace::Manner;
 use crate::types::level::Level;
 use crate::types::message::{Ask, CallId};
 use crate::types::operation::{Action, Change};
-
-/// An operation that the node starts itself.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Background {
-    /// Confirms that all replicas hold the same tombstone, then purges it. A consensus register is settled
-    /// for that.
-    Purge,
-    /// Has all acceptors accept a consensus register's chosen value under a new ballot.
-    Settle,
-    /// Fetches a damaged record from the other replicas. For a consensus register, that is phase 1 of Paxos.
-    Rebuild,
-    /// Drops an expired value, or compacts a set, map or counter.
-    Cleanup,
-}
 
 impl Coordinator {
     /// Starts a background operation. Returns `false` if too many are in flight.

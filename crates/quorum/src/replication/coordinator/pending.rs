@@ -8,7 +8,6 @@ use quorate_core::{NodeId, Time};
 use quorate_storage::Key;
 use quorate_storage::io::Urgency;
 
-use super::Background;
 use super::progress::{Updating, WriteOrder};
 use super::round::{Entry, Round, State};
 use crate::replication::context::Ctx;
@@ -72,6 +71,20 @@ pub(super) struct Target {
     pub(super) key: Key,
     pub(super) manner: Manner,
     pub(super) owners: Owners,
+}
+
+/// An operation that the node starts itself.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Background {
+    /// Confirms that all replicas hold the same tombstone, then purges it. A consensus register is settled
+    /// for that.
+    Purge,
+    /// Has all acceptors accept a consensus register's chosen value under a new ballot.
+    Settle,
+    /// Fetches a damaged record from the other replicas. For a consensus register, that is phase 1 of Paxos.
+    Rebuild,
+    /// Drops an expired value, or compacts a set, map or counter.
+    Cleanup,
 }
 
 /// The source of an operation.

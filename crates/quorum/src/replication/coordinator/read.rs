@@ -16,6 +16,8 @@ use super::round::State;
 use super::shrink::{is_expiry_disputed, is_hidden, shrink};
 use super::{Background, Coordinator, First, MALFORMED, UNEXPECTED};
 use crate::replication::context::Ctx;
+#[cfg(feature = "driver")]
+use crate::replication::scan::agreed::Agreed;
 use crate::types::config::AskFirst;
 use crate::types::error::{Error, Refusal};
 use crate::types::io::Event;
@@ -102,6 +104,37 @@ impl Coordinator {
         pending.phase = Phase::Read { replies: Vec::new(), is_behind: false };
         self.begin(cx, &mut pending, asks, first);
         self.put(pending);
+    }
+
+    /// Takes a listed record for the answers of the replicas that have listed it, if those meet the level. The
+    /// read then continues like any other, and asks replicas only if its session or a wrong clock needs that.
+    #[cfg(feature = "driver")]
+    pub(super) fn start_read_from(&mut self, cx: &mut Ctx, mut pending: Box<Pending>, agreed: Agreed) {
+        let Agreed { epoch, record, replicas } = agreed;
+        if epoch != cx.epoch
+            || pending.manner == Manner::Consensus
+            || Record::check(&record) != Ok(pending.manner)
+        {
+            return self.start_read(cx, pending);
+        }
+        let asks = pending.ask_all(cx, Ask::Read);
+        self.begin(cx, &mut pending, asks, First::Nobody);
+        for (node, store) in &replicas {
+            pending.round.tally.acknowledge(*node, *store, epoch, pending.attempt);
+        }
+        let (Some(&(from, store)), true) = (replicas.first(), pending.round.tally.is_met()) else {
+            return self.start_read(cx, pending);
+        };
+        let digest = digest(Some(&record));
+        let mut replies = Vec::with_capacity(replicas.len());
+        let round = &mut pending.round;
+        for entry in round.entries.iter_mut().filter(|entry| round.tally.has(entry.node)) {
+            entry.state = State::Answered;
+            replies.push((entry.node, ReadResult { digest, record: None }));
+        }
+        pending.phase = Phase::Read { replies, is_behind: false };
+        let reply = Reply { from, store, epoch, call: cx.call(pending.number, pending.attempt) };
+        self.on_read(cx, pending, reply, Answer::Record(Some(record)));
     }
 
     /// Collects a replica's record or digest.

@@ -15,6 +15,8 @@ use super::round::Round;
 use super::sloppy;
 use crate::replication::context::Ctx;
 use crate::replication::peers::Peers;
+#[cfg(feature = "driver")]
+use crate::replication::scan::agreed::Agreed;
 use crate::types::config::unions;
 use crate::types::crdt::Update;
 use crate::types::error::Error;
@@ -36,10 +38,33 @@ impl Coordinator {
         }
     }
 
+    /// Starts the read of a key that a scan has listed. Its result becomes an [`Output::Reply`].
+    #[cfg(feature = "driver")]
+    pub(crate) fn read_listed(
+        &mut self,
+        cx: &mut Ctx,
+        peers: &mut Peers,
+        id: OperationId,
+        read: Operation,
+        agreed: Agreed,
+    ) {
+        match self.prepare_operation(cx, peers, id, read) {
+            Ok(pending) => self.start_read_from(cx, pending, agreed),
+            Err(error) => cx.outbox.push(Output::Reply { id, result: Err(error.into()) }),
+        }
+    }
+
     /// Starts a read for a backup. The reply is a [`Done::Value`](crate::types::operation::Done::Value) with
     /// the merged records of a quorum.
     #[cfg(feature = "driver")]
-    pub(crate) fn export(&mut self, cx: &mut Ctx, peers: &mut Peers, id: OperationId, key: Key) {
+    pub(crate) fn export(
+        &mut self,
+        cx: &mut Ctx,
+        peers: &mut Peers,
+        id: OperationId,
+        key: Key,
+        agreed: Option<Box<Agreed>>,
+    ) {
         let action = match cx.manner_of(key.keyspace) {
             Some(Manner::Register) => Action::ReadRegister,
             Some(Manner::Consensus) => Action::Change(Change::Read),
@@ -49,7 +74,10 @@ impl Coordinator {
         match self.prepare_operation(cx, peers, id, operation) {
             Ok(mut pending) => {
                 pending.is_export = true;
-                self.start_read(cx, pending);
+                match agreed {
+                    Some(agreed) => self.start_read_from(cx, pending, *agreed),
+                    None => self.start_read(cx, pending),
+                }
             }
             Err(error) => cx.outbox.push(Output::Reply { id, result: Err(error.into()) }),
         }

@@ -3,7 +3,7 @@
 use quorate_core::{NodeId, StoreId};
 
 use crate::replication::context::Ctx;
-use crate::replication::context::metadata::{Leftovers, Standing};
+use crate::replication::context::standing::{Leftovers, Standing};
 use crate::types::io::Event;
 use crate::types::message::{Body, Epoch};
 use crate::types::roster::Roster;

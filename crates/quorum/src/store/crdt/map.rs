@@ -53,7 +53,7 @@ impl Map {
         self.0.read_state(key.into(), Fields::from_bytes).await
     }
 
-    /// Reads the map, and replaces the values of a field.
+    /// Reads a field, and replaces its values.
     ///
     /// # Errors
     ///
@@ -69,11 +69,12 @@ impl Map {
     ) -> Result<(), StoreError> {
         let started = Instant::now();
         let key = key.into();
-        let observed = self.get(key.clone()).await?;
+        let field = field.into();
+        let observed = self.0.read_entry(key.clone(), &field).await?;
         self.0.remaining(started).update(key, Update::insert(field, value, &observed)).await
     }
 
-    /// Reads the map, and removes the field if it is there.
+    /// Reads a field, and removes it if it is there.
     ///
     /// # Errors
     ///
@@ -81,8 +82,8 @@ impl Map {
     pub async fn remove(&self, key: impl Into<Bytes>, field: impl AsRef<[u8]>) -> Result<(), StoreError> {
         let started = Instant::now();
         let key = key.into();
-        let mut observed = self.get(key.clone()).await?;
-        observed.retain(|other| other == field.as_ref());
+        let field = Bytes::copy_from_slice(field.as_ref());
+        let observed = self.0.read_entry(key.clone(), &field).await?;
         self.0.remaining(started).update(key, Update::remove_fields(&observed)).await
     }
 

@@ -69,8 +69,8 @@ impl Set {
     pub async fn remove(&self, key: impl Into<Bytes>, member: impl AsRef<[u8]>) -> Result<(), StoreError> {
         let started = Instant::now();
         let key = key.into();
-        let mut observed = self.get(key.clone()).await?;
-        observed.retain(|other| other == member.as_ref());
+        let member = Bytes::copy_from_slice(member.as_ref());
+        let observed = Members(self.0.read_entry(key.clone(), &member).await?);
         self.0.remaining(started).update(key, Update::remove_members(&observed)).await
     }
 

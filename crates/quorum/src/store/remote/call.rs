@@ -73,6 +73,9 @@ impl Connection {
                         return extract(response).ok_or_else(|| malformed(WireError::Field("response")));
                     }
                 },
+                Err(source) if request.is_optional() && is_rejection(&source) => {
+                    return Err(ClientError::Call { node, source, outcome: Outcome::NotDone }.into());
+                }
                 Err(source) => {
                     if is_overload(&source) {
                         declined.push(node);
@@ -87,6 +90,19 @@ impl Connection {
                 return Err(failed);
             }
             last = Some(failed);
+        }
+    }
+
+    /// Sends an [optional](Request::is_optional) request. Returns `None` if the node does not know it.
+    pub(crate) async fn call_if_known<T>(
+        &self,
+        request: &Request,
+        within: Duration,
+        extract: fn(Response) -> Option<T>,
+    ) -> Result<Option<T>, StoreError> {
+        match self.call(request, within, extract).await.map_err(|failed| failed.error) {
+            Err(StoreError::Client(ClientError::Call { source, .. })) if is_rejection(&source) => Ok(None),
+            result => result.map(Some),
         }
     }
 }
@@ -104,6 +120,10 @@ fn is_overload(error: &CallError) -> bool {
         CallError::Remote(status) => status.code() == StatusCode::Overloaded,
         _ => false,
     }
+}
+
+fn is_rejection(error: &CallError) -> bool {
+    matches!(error, CallError::Remote(status) if status.code() == StatusCode::Rejected)
 }
 
 fn to_error(fault: Fault, node: NodeId, needed: Access) -> StoreError {

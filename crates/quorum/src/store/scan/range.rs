@@ -28,9 +28,9 @@ use quorate_core::internal::prefix_end;
 #[doc(alias("prefix scan", "range scan"))]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyRange {
-    start: Bytes,
+    pub(in crate::store) start: Bytes,
     /// Exclusive; `None` for the end of the keyspace.
-    end: Option<Bytes>,
+    pub(in crate::store) end: Option<Bytes>,
 }
 
 impl KeyRange {

@@ -14,7 +14,7 @@ use quorate_driver::simulation::{DiskStall, in_order};
 use quorate_storage::Recovered;
 use quorate_storage::error::StartError;
 use quorate_storage::internal::driver::alarms::Events;
-use quorate_storage::internal::{Source, driver};
+use quorate_storage::internal::{LOG_TARGET, Source, driver};
 use tokio::sync::watch;
 
 use super::storage::{OpenStorage, Recovery};
@@ -60,6 +60,7 @@ struct Starting {
     server: Arc<Server>,
     /// Where the handle finds the node.
     running: Arc<OnceLock<Running>>,
+    overdue: watch::Sender<Option<String>>,
 }
 
 impl Starting {
@@ -93,7 +94,8 @@ impl Starting {
             return Ok(Found { addresses: Addresses::default(), join });
         };
         let replicas = config.view.replicas;
-        let cluster = find_cluster(transport, *protocol, seed, enrolment, join.member, replicas).await?;
+        let cluster =
+            find_cluster(transport, *protocol, seed, enrolment, join.member, replicas, &self.overdue).await?;
         config.view = cluster.view;
         config.start = cluster.start;
         Ok(Found { addresses: cluster.addresses, join })
@@ -125,12 +127,9 @@ impl Builder {
     ///    its storage has changed nothing and receives no message.
     /// 5. The task is spawned last. No error can follow that, so a failed or cancelled start leaves nothing
     ///    running.
+    ///
+    /// If the node must search, the phases from the search on follow in a task, and their error stops the node.
     pub(super) async fn recover_and_start(self) -> Result<Store, StartError> {
-        let (shared, starting) = self.prepare().await?;
-        starting.wait(shared).await
-    }
-
-    pub(super) async fn recover_and_search_later(self) -> Result<Store, StartError> {
         let (mut shared, mut starting) = self.prepare().await?;
         if !starting.must_search() {
             return starting.wait(shared).await;
@@ -139,17 +138,23 @@ impl Builder {
         starting.builder.check_sizes()?;
         require_dial(&*starting.builder.transport)
             .map_err(|error| StartError::Formation(error.to_string()))?;
-        if let Some(seed) = &mut starting.builder.seed {
+        // A `Cluster` reports a service that awaits `init`, and waits for it without a limit.
+        if let (Some(seed), Some(_)) = (&mut starting.builder.seed, &starting.builder.service) {
             seed.timeout = Duration::MAX;
         }
         let server = Arc::clone(&starting.server);
         let stall = DiskStall::current();
+        let node = starting.builder.config.node;
         shared.search = Some(Task::spawn(|shutdown| async move {
             let work = Box::pin(starting.search_until(shutdown));
-            match stall {
+            let result = match stall {
                 Some(stall) => stall.scope(work).await,
                 None => work.await,
+            };
+            if let Err(error) = &result {
+                tracing::error!(target: LOG_TARGET, %node, %error, "the node has stopped before it joined a cluster");
             }
+            result
         }));
         let store = Store(Arc::new(shared));
         server.serve(&store);
@@ -163,20 +168,22 @@ impl Builder {
         let recovery = self.recover_storage().await?;
         let outlets = Outlets::new(&self.config, recovery.metadata.store);
         // This comes first, because the cluster's view replaces the configured one.
-        let shared = self.shared(&outlets);
+        let overdue = watch::Sender::new(None);
+        let shared = self.shared(&outlets, overdue.subscribe());
         let enrolment = self.enrolment();
         let join = self.use_stored_view(&recovery.metadata, enrolment.as_ref())?;
         let running = Arc::clone(&shared.running);
         let server = Arc::default();
-        Ok((shared, Starting { builder: self, recovery, enrolment, join, outlets, server, running }))
+        Ok((shared, Starting { builder: self, recovery, enrolment, join, outlets, server, running, overdue }))
     }
 
-    fn shared(&self, outlets: &Outlets) -> Shared {
+    fn shared(&self, outlets: &Outlets, overdue: watch::Receiver<Option<String>>) -> Shared {
         let config = &self.config;
         Shared {
             node: config.node,
             running: Arc::default(),
             search: None,
+            overdue,
             gate: Gate::default(),
             observer: outlets.publisher.observer(),
             unfit: outlets.unfit.subscribe(),

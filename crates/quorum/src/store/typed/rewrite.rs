@@ -1,15 +1,15 @@
 //! Finds and rewrites the values that are still in bincode.
 
 use bytes::Bytes;
-use quorate_transport::codec::Codec;
 use serde::Serialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 
 use super::Typed;
-use super::encoding::{CODEC, at_key, decode, encode};
+use super::encoding::{at_key, decode, encode};
 use crate::store::remote::protocol::Encoding;
 use crate::store::{Causal, Consensus, LastWriter, Register, Siblings, StoreError};
 use crate::types::operation::Context;
+use crate::upgrade::is_bincode;
 
 /// The keys for each page of a scan.
 const PAGE: usize = 256;
@@ -19,7 +19,7 @@ trait Values {
     fn values(&self) -> &[Bytes];
 
     fn has_bincode(&self) -> bool {
-        self.values().iter().any(|value| CODEC.decode::<IgnoredAny>(value).is_err())
+        self.values().iter().any(|value| is_bincode(value))
     }
 }
 

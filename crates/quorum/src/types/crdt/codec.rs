@@ -7,7 +7,9 @@ use quorate_core::StoreId;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
-use super::state::{Compacted, Entry, generation_of};
+use super::entries::Entries;
+use super::state::{Compacted, generation_of};
+use super::update::Entry;
 use super::{State, Update};
 use crate::types::fields::{put_bytes, put_list, put_optional, read_bytes};
 use crate::types::keyspace::DataType;
@@ -26,10 +28,13 @@ impl State {
             out.put_i128_le(self.sum_of(writer));
         });
         put_list(out, &self.removed, put_dot);
-        put_list(out, &self.entries, |(dot, entry), out| {
-            put_dot(dot, out);
-            put_entry(entry, out);
-        });
+        self.entries.encode(out);
+    }
+
+    /// The number of bytes that [`encode`](Self::encode) writes.
+    pub(crate) fn encoded_len(&self) -> usize {
+        let writers = self.clock.len() * (DOT_BYTES + size_of::<i128>());
+        FIXED_BYTES + writers + self.removed.len() * DOT_BYTES + self.entries.encoded_len()
     }
 
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, WireError> {
@@ -51,12 +56,20 @@ impl State {
         state.sums =
             writers.iter().filter(|(_, sum)| *sum != 0).map(|(dot, sum)| (dot.actor(), *sum)).collect();
         state.removed = reader.list(read_dot)?;
-        state.entries = reader.list(|reader| Ok((read_dot(reader)?, read_entry(reader)?)))?;
+        // A writer's entries are adjacent, so most of them need no search of the clock.
+        let mut writer = None;
+        let mut seen_through = 0;
+        state.entries = Entries::decode(reader, |dot| {
+            if writer != Some(dot.actor()) {
+                writer = Some(dot.actor());
+                seen_through = state.seen_through(dot.actor());
+            }
+            dot.counter() <= seen_through || state.has_seen(dot)
+        })?;
 
         let generations = state.compacted.floor..=state.generation;
         let is_valid = !generations.is_empty()
-            && state.clock.iter().all(|(writer, _)| generations.contains(&generation_of(writer)))
-            && state.entries.keys().all(|dot| state.has_seen(*dot));
+            && state.clock.iter().all(|(writer, _)| generations.contains(&generation_of(writer)));
         if is_valid { Ok(state) } else { Err(WireError::Field("dots")) }
     }
 }
@@ -112,3 +125,6 @@ fn read_entry(reader: &mut Reader) -> Result<Entry, WireError> {
 }
 
 const VERSION: u8 = 1;
+const DOT_BYTES: usize = 24;
+/// The fields of a state before its lists, and the counts of its writers and removed dots.
+const FIXED_BYTES: usize = 45;

@@ -9,14 +9,15 @@ use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
 use super::State;
-use super::state::{Compacted, Entry, generation_of};
+use super::entries::{Entries, EntryRef};
+use super::state::{Compacted, generation_of};
 
 /// The members of a set, as one read has observed them. They are in byte order.
 ///
 /// It remembers which additions it has seen, so removing it from the set leaves all later and concurrent
 /// additions.
 #[derive(Clone, PartialEq, Eq, Default)]
-pub struct Members(pub(super) Fields);
+pub struct Members(pub(crate) Fields);
 
 impl Members {
     /// Whether the set has this member.
@@ -111,14 +112,13 @@ impl Fields {
 
     /// Encodes the snapshot, so that a later request or another process can remove what it shows.
     pub fn to_bytes(&self) -> Bytes {
-        let mut state = State::default();
+        let mut entries = Vec::new();
         for (name, values) in &self.0 {
-            for (dot, value) in values {
-                state.entries.insert(*dot, Entry { name: name.clone(), value: value.clone() });
-            }
+            entries.extend(values.iter().map(|(dot, value)| EntryRef { dot: *dot, name, value }));
         }
+        let latest = entries.iter().map(|entry| entry.dot).max();
+        let mut state = State { entries: Entries::from_unsorted(entries), ..State::default() };
         // A snapshot needs no clock. A floor above its entries makes it a valid state without one.
-        let latest = state.entries.keys().next_back();
         state.generation = latest.map_or(0, |dot| generation_of(dot.actor()).saturating_add(1));
         state.compacted = Compacted { floor: state.generation, ..Compacted::default() };
         let mut out = BytesMut::new();
@@ -132,9 +132,16 @@ impl Fields {
     ///
     /// Fails if the bytes are neither.
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Result<Self, WireError> {
+        Self::decode_those(bytes.into(), |_| true)
+    }
+
+    /// Decodes only the fields whose names are wanted.
+    pub(crate) fn decode_those(bytes: Bytes, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Self, WireError> {
+        let entries = decode(bytes)?.entries;
         let mut fields = Self::default();
-        for (dot, entry) in decode(bytes.into())?.entries {
-            fields.0.entry(entry.name).or_default().insert(dot, entry.value);
+        for entry in entries.iter().filter(|entry| is_wanted(entry.name)) {
+            let values = fields.0.entry(entries.share(entry.name)).or_default();
+            values.insert(entry.dot, entries.share(entry.value));
         }
         Ok(fields)
     }

@@ -16,12 +16,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use quorate_clocks::{Dot, VersionVector};
 use quorate_core::{StoreId, Time};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Update;
+use super::entries::{Entries, EntryRef};
 use crate::types::error::Refusal;
 use crate::types::keyspace::DataType;
 
@@ -37,7 +37,7 @@ pub(crate) struct State {
     pub(super) sums: BTreeMap<StoreId, i128>,
     /// Dots that were removed here before their additions arrived.
     pub(super) removed: BTreeSet<Dot>,
-    pub(super) entries: BTreeMap<Dot, Entry>,
+    pub(super) entries: Entries,
     /// The time of the latest update in seconds since the Unix epoch, or zero if unknown.
     pub(super) updated: u32,
 }
@@ -50,13 +50,6 @@ pub(super) struct Compacted {
     /// Decides between two compactions to one floor, of which one saw more updates.
     pub(super) updates: u64,
     pub(super) sum: i128,
-}
-
-/// A member of a set, whose value is empty, or one value of a map's field.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Entry {
-    pub(super) name: Bytes,
-    pub(super) value: Bytes,
 }
 
 impl State {
@@ -73,10 +66,9 @@ impl State {
         if update.removed.iter().any(|dot| generation_of(dot.actor()) > self.generation.saturating_add(1)) {
             return Err(Refusal::Context);
         }
-        for dot in &update.removed {
-            self.entries.remove(dot);
-            self.removed.insert(*dot);
-        }
+        let removed = BTreeSet::from_iter(update.removed.iter().copied());
+        self.removed.extend(&removed);
+        let mut added = None;
         if update.added.is_some() || update.increment != 0 {
             let writer = self.writer_of(actor, random);
             if update.data_type == DataType::Map {
@@ -85,23 +77,20 @@ impl State {
                 self.clock.raise(writer, wall.as_nanos() / 1000).map_err(|_| Refusal::TooLarge)?;
             }
             let dot = self.clock.increment(writer).map_err(|_| Refusal::TooLarge)?;
-            debug_assert!(!self.entries.contains_key(&dot), "a dot is assigned once");
             assert_eq!(
                 generation_of(writer),
                 self.generation,
                 "a replica writes only in its record's generation"
             );
-            if let Some(added) = &update.added {
-                // Equal members need only their newest dot. A map keeps the values that the writer has not
-                // seen.
-                if update.data_type == DataType::Set {
-                    self.entries.retain(|_, entry| entry.name != added.name);
-                }
-                self.entries.insert(dot, added.clone());
-            }
+            added =
+                update.added.as_ref().map(|entry| EntryRef { dot, name: &entry.name, value: &entry.value });
             let sum = self.sums.entry(writer).or_default();
             *sum = sum.saturating_add(update.increment.into());
         }
+        // Equal members need only their newest dot. A map keeps the values that the writer has not seen.
+        let replaced = added.filter(|_| update.data_type == DataType::Set).map(|added| added.name);
+        let stays = |entry: &EntryRef| Some(entry.name) != replaced && !removed.contains(&entry.dot);
+        self.entries = self.entries.edited(stays, added);
         let seconds = u32::try_from(wall.as_nanos() / 1_000_000_000).unwrap_or(u32::MAX);
         self.updated = self.updated.max(seconds);
         self.normalize();
@@ -112,10 +101,9 @@ impl State {
     pub(crate) fn merge(&mut self, other: &Self) -> Result<(), Refusal> {
         let mut clock = self.clock.clone();
         clock.merge(&other.clock).map_err(|_| Refusal::TooLarge)?;
-        let unseen = other.entries.iter().filter(|(dot, _)| !self.has_seen(**dot));
-        let unseen: Vec<(Dot, Entry)> = unseen.map(|(dot, entry)| (*dot, entry.clone())).collect();
-        self.entries.retain(|dot, _| other.entries.contains_key(dot) || !other.has_seen(*dot));
-        self.entries.extend(unseen);
+        // An entry that only one side has was removed by the other, if the other has seen it.
+        self.entries =
+            self.entries.merged(&other.entries, |dot| !other.has_seen(dot), |dot| !self.has_seen(dot));
         // Only its writer changes a sum, so the side that has more of the writer's updates has the newer sum.
         for (writer, count) in other.clock.iter() {
             if count > self.clock.get(writer) {
@@ -192,9 +180,12 @@ impl State {
 
     /// Whether this state has the update with this dot, or has removed it.
     pub(super) fn has_seen(&self, dot: Dot) -> bool {
-        generation_of(dot.actor()) < self.compacted.floor
-            || self.clock.contains(dot)
-            || self.removed.contains(&dot)
+        dot.counter() <= self.seen_through(dot.actor()) || self.removed.contains(&dot)
+    }
+
+    /// The counter up to which this state has all of a writer's updates.
+    pub(super) fn seen_through(&self, writer: StoreId) -> u64 {
+        if generation_of(writer) < self.compacted.floor { u64::MAX } else { self.clock.get(writer) }
     }
 
     /// A writer ID is the generation (32 bits), a hash of the actor (64 bits) and a random part (32 bits).
@@ -217,7 +208,10 @@ impl State {
         self.sums.retain(|writer, sum| is_current(*writer) && *sum != 0);
         self.removed.retain(|dot| is_current(dot.actor()) && !self.clock.contains(*dot));
         assert!(floor <= self.generation, "new updates are above the floor");
-        debug_assert!(self.entries.keys().all(|dot| self.has_seen(*dot)), "the clock covers each entry");
+        debug_assert!(
+            self.entries.iter().all(|entry| self.has_seen(entry.dot)),
+            "the clock covers each entry"
+        );
     }
 }
 

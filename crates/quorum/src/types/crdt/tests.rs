@@ -152,6 +152,7 @@ fn merged(one: &State, other: &State) -> State {
 fn encode(state: &State) -> Bytes {
     let mut out = BytesMut::new();
     state.encode(&mut out);
+    assert_eq!(out.len(), state.encoded_len());
     out.freeze()
 }
 

@@ -3,16 +3,14 @@
 use bytes::Bytes;
 use quorate_clocks::Dot;
 
-use super::state::Entry;
-use super::{Fields, Members};
 use crate::types::keyspace::DataType;
 use crate::types::level::Level;
 use crate::types::operation::{Action, Context};
 
 /// A change to one key of a set, map or counter keyspace, for the sans-IO [`Node`](crate::protocol::Node).
 ///
-/// To read such a key, use [`Action::Read`]. It returns at most one value, for [`Members::from_bytes`],
-/// [`Fields::from_bytes`] or [`count_from_bytes`](super::count_from_bytes).
+/// To read such a key, use [`Action::Read`]. It returns at most one value, for [`Members::from_bytes`](super::Members::from_bytes),
+/// [`Fields::from_bytes`](super::Fields::from_bytes) or [`count_from_bytes`](super::count_from_bytes).
 ///
 /// ```
 /// use quorate_quorum::{Level, crdt::Update};
@@ -27,27 +25,18 @@ pub struct Update {
     pub(super) increment: i64,
 }
 
+/// What an update adds: a member of a set, whose value is empty, or one value of a map's field.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Entry {
+    pub(super) name: Bytes,
+    pub(super) value: Bytes,
+}
+
 impl Update {
     /// Adds a member to a set.
     pub fn add(member: impl Into<Bytes>) -> Self {
         let added = Entry { name: member.into(), value: Bytes::new() };
         Self { added: Some(added), ..Self::empty(DataType::Set) }
-    }
-
-    /// Removes the additions to a set that `observed` shows.
-    pub fn remove_members(observed: &Members) -> Self {
-        Self { removed: observed.0.dots(), ..Self::empty(DataType::Set) }
-    }
-
-    /// Sets a field of a map, and replaces the values that `observed` shows for that field.
-    pub fn insert(field: impl Into<Bytes>, value: impl Into<Bytes>, observed: &Fields) -> Self {
-        let added = Entry { name: field.into(), value: value.into() };
-        Self { removed: observed.dots_of(&added.name), added: Some(added), ..Self::empty(DataType::Map) }
-    }
-
-    /// Removes the values of a map that `observed` shows.
-    pub fn remove_fields(observed: &Fields) -> Self {
-        Self { removed: observed.dots(), ..Self::empty(DataType::Map) }
     }
 
     /// Adds `amount`, which may be negative, to a counter.
@@ -71,7 +60,7 @@ impl Update {
         *self == Self::empty(self.data_type)
     }
 
-    fn empty(data_type: DataType) -> Self {
+    pub(super) fn empty(data_type: DataType) -> Self {
         Self { data_type, removed: Vec::new(), added: None, increment: 0 }
     }
 }

@@ -29,7 +29,7 @@ impl Record {
             }
             Self::Causal(_) => siblings.len(),
             Self::Consensus(acceptor) => proposal_length(&acceptor.accepted),
-            Self::Crdt(_) => 0,
+            Self::Crdt(state) => state.encoded_len(),
         };
         let mut out = BytesMut::with_capacity(HEAD + length);
         let is_extended = matches!(self, Self::Crdt(_) | Self::LastWriter(Latest { expires: Some(_), .. }));

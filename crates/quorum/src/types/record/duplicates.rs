@@ -7,7 +7,7 @@
 use quorate_clocks::{Dot, DottedSet};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::Sibling;
+use super::sibling::Sibling;
 use crate::types::message::CallId;
 
 /// Set in a write ID if a second replica was asked.

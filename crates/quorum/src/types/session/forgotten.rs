@@ -4,7 +4,17 @@ use bytes::{BufMut, BytesMut};
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
-use super::Floor;
+/// The minimum read level for a key that the session may have evicted.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub(crate) enum Floor {
+    /// Any level.
+    #[default]
+    Any,
+    /// A quorum.
+    Quorum,
+    /// All replicas.
+    All,
+}
 
 /// Bloom filters of evicted keys (Bloom 1970). A false positive makes a read contact more replicas than it
 /// needs.

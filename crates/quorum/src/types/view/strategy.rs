@@ -7,7 +7,7 @@ use quorate_core::{NodeId, Placement};
 use quorate_storage::Key;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::Member;
+use super::member::Member;
 
 /// Replica placement: chooses the members that hold a key. It must be deterministic and the same on all
 /// nodes.

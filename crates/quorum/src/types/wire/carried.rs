@@ -75,12 +75,19 @@ pub(crate) fn record(body: &Body) -> Option<Bytes> {
             out.put_u64_le(list.id);
             put_key(&list.from, &mut out);
             out.put_u32_le(list.limit);
+            if list.records > 0 || list.records_end.is_some() {
+                out.put_u32_le(list.records);
+                put_optional(&mut out, list.records_end.as_ref(), put_bytes);
+            }
         }
         Body::Listed(listed) => {
             out.put_u8(LISTED);
             out.put_u64_le(listed.id);
             put_list(&mut out, &listed.keys, put_bytes);
             put_optional(&mut out, listed.next.as_ref(), put_bytes);
+            if !listed.records.is_empty() {
+                put_list(&mut out, &listed.records, put_bytes);
+            }
         }
         Body::Control(control) => {
             out.put_u8(CONTROL);
@@ -104,11 +111,18 @@ fn read_record(reader: &mut Reader) -> Result<Body, WireError> {
             let ping = Ping { boot, sequence, urgency, mark: reader.optional(Mark::decode)? };
             if kind == PING { Body::Ping(ping) } else { Body::Pong(ping) }
         }
-        LIST => Body::List(List { id: reader.u64()?, from: read_key(reader)?, limit: reader.u32()? }),
+        LIST => Body::List(List {
+            id: reader.u64()?,
+            from: read_key(reader)?,
+            limit: reader.u32()?,
+            records: if reader.is_empty() { 0 } else { reader.u32()? },
+            records_end: if reader.is_empty() { None } else { reader.optional(read_bytes)? },
+        }),
         LISTED => Body::Listed(Listed {
             id: reader.u64()?,
             keys: reader.list(read_bytes)?,
             next: reader.optional(read_bytes)?,
+            records: if reader.is_empty() { Vec::new() } else { reader.list(read_bytes)? },
         }),
         CONTROL => Body::Control(Box::new(Control::decode(reader)?)),
         EXCHANGE => Exchange::decode(reader)?.into(),

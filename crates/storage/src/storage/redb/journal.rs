@@ -9,6 +9,7 @@
 //! recovery reads all rows in order, and so ends with each key's newest record.
 
 pub(super) mod row;
+mod sort_key;
 
 use std::collections::BTreeMap;
 
@@ -17,6 +18,7 @@ use quorate_core::StoreId;
 use redb::{Error, ReadTransaction, ReadableTable, WriteTransaction};
 
 use self::row::Change;
+use self::sort_key::SortKey;
 use super::tables::{self, JOURNAL};
 use crate::error::WireError;
 use crate::{Key, KeyspaceId, StateName, Write};
@@ -26,7 +28,7 @@ use crate::{Key, KeyspaceId, StateName, Write};
 pub(super) struct Journal {
     store: StoreId,
     /// The latest change of each key that no checkpoint has moved. `None` is a removal.
-    records: BTreeMap<Key, Option<Bytes>>,
+    records: BTreeMap<SortKey, Option<Bytes>>,
     unwritten: Unwritten,
     /// The sequence number of the next row. It is zero while the file has no journal.
     next_row: u64,
@@ -51,7 +53,7 @@ struct Checkpoint {
     /// It covers the rows before this one.
     end_row: u64,
     /// The first key that it has yet to pass.
-    next_key: Key,
+    next_key: SortKey,
 }
 
 /// How far a transaction takes the checkpoint.
@@ -112,7 +114,7 @@ impl Journal {
 
     /// The change that overrides the table's record of a key, if there is one.
     pub(super) fn get(&self, key: &Key) -> Option<&Option<Bytes>> {
-        self.records.get(key)
+        self.records.get(&SortKey::from(key.clone()))
     }
 
     /// The changes in a keyspace, in key order, starting at `from`.
@@ -121,8 +123,9 @@ impl Journal {
         keyspace: KeyspaceId,
         from: &[u8],
     ) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        let from = Key::new(keyspace, Bytes::copy_from_slice(from));
-        let changes = self.records.range(from..).take_while(move |(key, _)| key.keyspace == keyspace);
+        let from = SortKey::from(Key::new(keyspace, Bytes::copy_from_slice(from)));
+        let changes = self.records.range(from..).map(|(sorted, record)| (&sorted.key, record));
+        let changes = changes.take_while(move |(key, _)| key.keyspace == keyspace);
         changes.map(|(key, record)| (&key.bytes[..], record.as_deref()))
     }
 
@@ -151,7 +154,7 @@ impl Journal {
         let mut bytes = 0;
         for Change { key, record } in row::decode(row)? {
             bytes += cost(&key, record.as_ref());
-            self.records.insert(key, record);
+            self.records.insert(key.into(), record);
         }
         Ok(bytes)
     }
@@ -181,7 +184,7 @@ impl Journal {
         };
         if begins {
             let first_key = Key::new(KeyspaceId::new(0), Bytes::new());
-            self.checkpoint = Some(Checkpoint { end_row: self.next_row, next_key: first_key });
+            self.checkpoint = Some(Checkpoint { end_row: self.next_row, next_key: first_key.into() });
             self.appended_bytes = 0;
         }
         // A checkpoint also moves the records that arrive ahead of it. At twice their rate, it ends before
@@ -215,17 +218,17 @@ impl Journal {
         let Some(Checkpoint { end_row, next_key }) = self.checkpoint.take() else { return Ok(()) };
         let mut moved = Vec::new();
         let mut bytes = 0;
-        for (key, record) in self.records.range(next_key..) {
+        for (sorted, record) in self.records.range(next_key..) {
             if bytes >= bytes_max {
-                self.checkpoint = Some(Checkpoint { end_row, next_key: key.clone() });
+                self.checkpoint = Some(Checkpoint { end_row, next_key: sorted.clone() });
                 break;
             }
-            bytes += cost(key, record.as_ref());
-            moved.push(key.clone());
+            bytes += cost(&sorted.key, record.as_ref());
+            moved.push(sorted.clone());
         }
-        for key in moved {
-            let record = self.records.remove(&key).expect("the key was just listed");
-            batch.push(Write::Record { key, record });
+        for sorted in moved {
+            let record = self.records.remove(&sorted).expect("the key was just listed");
+            batch.push(Write::Record { key: sorted.key, record });
         }
 
         if self.records.is_empty() {

@@ -6,8 +6,7 @@ use quorate_storage::KeyspaceId;
 use quorate_storage::error::WireError;
 use quorate_storage::internal::wire::Reader;
 
-use super::operation::{put_count, put_duration, read_count, read_duration};
-use super::{put_text, read_text};
+use super::operation::{put_count, put_duration, put_text, read_count, read_duration, read_text};
 use crate::store::{KeyspaceError, StoreError};
 use crate::types::error::{Error, Refusal};
 use crate::types::wire::{decode_refusal, put_refusal};

@@ -172,3 +172,12 @@ fn put_value(value: Option<&Bytes>, out: &mut BytesMut) {
 fn read_value(reader: &mut Reader) -> Result<Option<Bytes>, WireError> {
     reader.optional(read_bytes)
 }
+
+pub(super) fn put_text(text: &str, out: &mut BytesMut) {
+    out.put_u32_le(text.len() as u32);
+    out.put_slice(text.as_bytes());
+}
+
+pub(super) fn read_text(reader: &mut Reader) -> Result<String, WireError> {
+    String::from_utf8(read_bytes(reader)?.into()).map_err(|_| WireError::Field("text"))
+}

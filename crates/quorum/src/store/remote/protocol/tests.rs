@@ -63,6 +63,20 @@ fn requests_are_frozen() {
                 "03 05 09000000 01000000 6b 03000000 0200",
             ),
             (Request::Encoding { kind, keyspace: key.keyspace, allows_bincode: true }, "04 02 09000000 01"),
+            (
+                Request::Entry { kind, key: key.clone(), name: "n".into(), level: Level::QUORUM },
+                "06 02 09000000 01000000 6b 01000000 6e 0200",
+            ),
+            (
+                Request::Page {
+                    kind,
+                    from: key.clone(),
+                    end: Some("z".into()),
+                    limit: 3,
+                    level: Level::QUORUM,
+                },
+                "07 02 09000000 01000000 6b 01 01000000 7a 03000000 0200",
+            ),
         ],
     );
     assert_eq!(crate::store::remote::CLIENT_PROTOCOL, quorate_transport::ProtocolId::new(0x0024));
@@ -104,6 +118,14 @@ fn responses_are_frozen() {
                 }),
                 "04 01 00 07000000",
             ),
+            (Response::Entry("s".into()), "06 01000000 73"),
+            (
+                Response::Page {
+                    entries: vec![("a".into(), Some(Done::Value(None))), ("b".into(), None)],
+                    next: None,
+                },
+                "07 02000000 01000000 61 01 04 00 01000000 62 00 00",
+            ),
             (failed(Fault::NotRunning), "05 00 01"),
             (failed(Fault::Stopped), "05 00 02"),
             (failed(Fault::Denied), "05 00 03"),
@@ -133,7 +155,7 @@ proptest! {
     /// Small bytes make valid kinds, flags and lengths, so that many inputs decode.
     #[test]
     fn decoding_does_not_panic_and_inverts_encoding(
-        kind in 0..7_u8,
+        kind in 0..9_u8,
         body in prop::collection::vec(prop_oneof![8 => Just(0), 3 => 1..9_u8, 1 => any::<u8>()], 0..40),
     ) {
         for length in 0..=body.len() {

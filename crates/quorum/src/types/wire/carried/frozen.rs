@@ -27,7 +27,7 @@ pub(crate) fn body_of(record: Bytes) -> Body {
 #[test]
 fn the_messages_that_carry_a_body_are_frozen() {
     let message = |body| Message { store: StoreId::new(1), epoch: Epoch { view: 2, roster: 3 }, body };
-    let listed = Body::Listed(Listed { id: 4, keys: Vec::new(), next: None });
+    let listed = Body::Listed(Listed { id: 4, keys: Vec::new(), next: None, records: Vec::new() });
     assert_frozen(
         "",
         Message::encode,
@@ -130,8 +130,16 @@ fn from_hex(text: &str) -> Bytes {
 fn pings_and_scans_are_frozen() {
     let plain = Ping { boot: BootId::new(1), sequence: 2, urgency: Urgency::Normal, mark: None };
     let marked = Ping { urgency: Urgency::Bulk, mark: Some(mark()), ..plain };
-    let list = List { id: 1, from: Key::new(KeyspaceId::new(2), Bytes::from("k")), limit: 3 };
-    let listed = Listed { id: 1, keys: vec!["k".into()], next: Some("n".into()) };
+    let list = List {
+        id: 1,
+        from: Key::new(KeyspaceId::new(2), Bytes::from("k")),
+        limit: 3,
+        records: 0,
+        records_end: None,
+    };
+    let listed = Listed { id: 1, keys: vec!["k".into()], next: Some("n".into()), records: Vec::new() };
+    let list_records = List { records: 2, records_end: Some("z".into()), ..list.clone() };
+    let listed_records = Listed { records: vec!["r".into()], ..listed.clone() };
     assert_frozen(
         "",
         record_of,
@@ -141,6 +149,14 @@ fn pings_and_scans_are_frozen() {
             (Body::Pong(marked), &format!("03 0100000000000000 0200000000000000 01 01 {MARK}")),
             (Body::List(list), "04 0100000000000000 02000000 01000000 6b 03000000"),
             (Body::Listed(listed), "05 0100000000000000 01000000 01000000 6b 01 01000000 6e"),
+            (
+                Body::List(list_records),
+                "04 0100000000000000 02000000 01000000 6b 03000000 02000000 01 01000000 7a",
+            ),
+            (
+                Body::Listed(listed_records),
+                "05 0100000000000000 01000000 01000000 6b 01 01000000 6e 01000000 01000000 72",
+            ),
         ],
     );
 }
