@@ -14,5 +14,6 @@ mod limits;
 pub(crate) mod batch;
 mod exempt;
 pub(crate) mod lease;
+mod page_bytes;
 pub(crate) mod scan;
 pub(crate) mod watch;

@@ -5,6 +5,7 @@ pub mod error;
 pub(crate) mod lease_id;
 pub(crate) mod lease_info;
 pub(crate) mod message;
+pub(crate) mod revision;
 pub mod txn;
 pub(crate) mod usage;
 pub(crate) mod wire;

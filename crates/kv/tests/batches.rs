@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use quorate_kv::error::{ClientError, Outcome};
+use quorate_kv::raft::state_machine::Schema;
 use quorate_kv::raft::storage::Memory;
 use quorate_kv::{Error, Handle, Keys, Kv, Member};
 use quorate_transport::MemoryNetwork;
@@ -80,6 +81,80 @@ async fn a_cancelled_put_does_not_overwrite_the_next_write() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_abandoned_put_does_not_outlive_a_later_write() {
+    let mut cluster = KvCluster::formed().await;
+    let kv = cluster.client(100).with_batching().await.unwrap();
+    let old = quorate_kv::encode(&1_u64).unwrap();
+    for write in ["put", "delete", "delete_in_parts", "update"] {
+        for (patience, is_dropped) in [(100, true), (100, false), (700, true), (700, false)] {
+            cluster.freeze(100);
+            let rewrite = async {
+                // An aborted task is also dropped only after its successor has begun.
+                let mut abandoned = Some(Box::pin(kv.put("key", &old)));
+                assert!(timeout(SECOND / 1000 * patience, abandoned.as_mut().unwrap()).await.is_err());
+                abandoned.take_if(|_| is_dropped);
+                cluster.heal();
+                match write {
+                    "put" => kv.put("key", "new").await.map(drop),
+                    "delete" => kv.delete("key").await.map(drop),
+                    "delete_in_parts" => kv.delete_in_parts(Keys::prefix("key")).await.map(drop),
+                    _ => kv.update("key", Schema::exact(), |value: &mut Option<u64>| *value = None).await,
+                }
+            };
+            let (first, second, rewritten) = tokio::join!(biased; kv.put("a", ""), kv.put("b", ""), rewrite);
+            first.and(second).and(rewritten).unwrap();
+            let value = kv.get("key").await.unwrap().map(|entry| entry.value);
+            assert_eq!(value, (write == "put").then(|| "new".into()), "{write} {patience} {is_dropped}");
+            kv.delete("key").await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_put_that_is_cancelled_before_its_batch_is_sent_is_never_sent() {
+    let mut cluster = KvCluster::formed().await;
+    let kv = cluster.client(100).with_batching().await.unwrap();
+    let mut puts = Vec::from_iter(["a", "b", "cancelled"].map(|key| Box::pin(kv.put(key, ""))));
+    puts.iter_mut().for_each(|put| assert!(put.now_or_never().is_none()));
+    puts.pop();
+    kv.put("other", "").await.unwrap();
+    assert!(join_all(puts).await.iter().all(Result::is_ok));
+    assert_eq!(kv.get("cancelled").await, Ok(None));
+    assert_eq!(kv.count(Keys::all()).await, Ok(3));
+
+    let leader = &cluster.members[&cluster.leader().unwrap()];
+    let before = leader.status().commit;
+    assert!(join_all((0..64).map(|key| kv.put([key], ""))).await.iter().all(Result::is_ok));
+    assert!(leader.status().commit - before <= 8, "later puts still share entries");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_put_that_is_not_polled_is_not_sent_after_its_timeout() {
+    let mut cluster = KvCluster::formed().await;
+    let (kv, other) = (cluster.client(100).with_batching().await.unwrap(), cluster.client(101));
+    for next_key in ["unrelated", "key"] {
+        let mut puts = Vec::from_iter(["a", "key"].map(|key| Box::pin(kv.put(key, "old"))));
+        puts.iter_mut().for_each(|put| assert!(put.now_or_never().is_none()));
+        sleep(60 * SECOND).await;
+        other.put("key", "new").await.unwrap();
+        assert_eq!(kv.compare_and_set(next_key, "absent", "").await, Ok(false));
+        assert_eq!(other.get("key").await.unwrap().unwrap().value, "new");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_put_that_waits_for_a_batch_survives_a_pause_of_its_caller() {
+    let mut cluster = KvCluster::formed().await;
+    let kv = cluster.client(100).with_batching().await.unwrap();
+    let mut puts = Vec::from_iter(["a", "key", "key"].map(|key| Box::pin(kv.put(key, ""))));
+    puts.iter_mut().for_each(|put| assert!(put.now_or_never().is_none()));
+    let waiting = puts.pop().unwrap();
+    assert!(join_all(puts).await.iter().all(Result::is_ok));
+    sleep(60 * SECOND).await;
+    waiting.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_outage_fails_each_call_and_a_cancelled_batch_is_not_retried() {
     let mut cluster = KvCluster::formed().await;
     let kv = cluster.client(100).with_batching().await.unwrap();
@@ -91,6 +166,43 @@ async fn an_outage_fails_each_call_and_a_cancelled_batch_is_not_retried() {
     cluster.outage(SECOND).await;
     sleep(10 * SECOND).await;
     assert_eq!(kv.usage().await.unwrap().keys, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn puts_and_renewals_share_entries_by_default() {
+    let mut cluster = KvCluster::formed().await;
+    let kv = cluster.client(100);
+    let mut leases = Vec::new();
+    for _ in 0..64 {
+        leases.push(kv.grant(60 * SECOND).await.unwrap());
+    }
+    kv.revoke(leases[7]).await.unwrap();
+    let leader = &cluster.members[&cluster.leader().unwrap()];
+    // The first round learns that the cluster takes batches.
+    for entries_max in [200, 10] {
+        sleep(10 * SECOND).await;
+        let before = leader.node().status().last.index;
+        assert!(join_all((0..64).map(|key| kv.put([key], ""))).await.iter().all(Result::is_ok));
+        for (&lease, result) in leases.iter().zip(join_all(leases.iter().map(|it| kv.renew(*it))).await) {
+            assert_eq!(result, if lease == leases[7] { Err(Error::LeaseNotFound(lease)) } else { Ok(()) });
+        }
+        assert!(leader.node().status().last.index - before <= entries_max);
+    }
+    assert!(kv.time_to_live(leases[63]).await.unwrap() > 59 * SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_go_alone_in_a_cluster_that_has_committed_no_version() {
+    let mut config = config_alone(1);
+    config.withholds_version = true;
+    let transport = Arc::new(MemoryNetwork::new(1.into()).join(1.into()));
+    let kv = Member::start(config, Memory::new(1), transport).await.unwrap();
+    let lease = kv.grant(60 * SECOND).await.unwrap();
+    assert_eq!(kv.node().status().application_version, 0);
+    for _ in 0..3 {
+        assert!(join_all((0..9).map(|key| kv.put([key], ""))).await.iter().all(Result::is_ok));
+        assert!(join_all((0..9).map(|_| kv.renew(lease))).await.iter().all(Result::is_ok));
+    }
 }
 
 #[test]
@@ -109,8 +221,8 @@ async fn batches_that_are_not_polled_block_no_call() {
     let mut cluster = KvCluster::formed().await;
     let kv = cluster.client(100).with_batching().await.unwrap();
     cluster.delay(100, SECOND / 25);
-    for (count, polls) in [(5, 1), (5, 2), (600, 2)] {
-        let mut puts = Vec::from_iter((0..count).map(|_| Box::pin(kv.put("b", ""))));
+    for (count, keys, polls) in [(5, 1, 1), (5, 1, 2), (600, 1, 2), (5, 5, 1), (5, 5, 2), (600, 600, 2)] {
+        let mut puts = Vec::from_iter((0..count).map(|at| Box::pin(kv.put(format!("b{}", at % keys), ""))));
         for _ in 0..polls {
             puts.iter_mut().for_each(|put| assert!(put.now_or_never().is_none()));
         }

@@ -8,6 +8,8 @@ use futures_util::{FutureExt, StreamExt};
 use quorate_kv::raft::client::Consistency;
 use quorate_kv::raft::storage::Memory;
 use quorate_kv::{Config, Handle, Keys, Kv, Member, Op, Txn};
+use quorate_transport::MemoryNetwork;
+use quorate_transport::faulty::{Cut, Faults, Faulty};
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{KvCluster, SECOND};
@@ -67,8 +69,8 @@ async fn a_sequential_reader_leaves_a_member_that_is_cut_off() {
         kv.get("a").await.unwrap();
         sleep(SECOND).await;
     }
-    let mut cut = quorate_transport::faulty::Faults::default();
-    cut.cut = quorate_transport::faulty::Cut::Both;
+    let mut cut = Faults::default();
+    cut.cut = Cut::Both;
     (1..=3u64).for_each(|peer| cluster.transports[&leader].set_peer(peer.into(), cut));
     sleep(3 * SECOND).await;
     cluster.members[&(leader % 3 + 1)].put("a", "").await.unwrap();
@@ -86,8 +88,8 @@ async fn many_watches_are_served_at_once_by_followers() {
         watches.extend(join_all((0..400u16).map(|key| kv.watch(key.to_be_bytes()))).await);
     }
     sleep(8 * SECOND).await;
-    let mut cut = quorate_transport::faulty::Faults::default();
-    cut.cut = quorate_transport::faulty::Cut::Both;
+    let mut cut = Faults::default();
+    cut.cut = Cut::Both;
     (100..106u64).for_each(|client| cluster.transports[&leader].set_peer(client.into(), cut));
     for keys in Vec::from_iter(0..400u16).chunks(100) {
         let txn = keys.iter().fold(Txn::new(), |txn, key| txn.then(Op::put(key.to_be_bytes(), "")));
@@ -107,7 +109,7 @@ async fn the_replies_to_clients_that_have_exited_are_bounded() {
     cluster.members[&1].put("a", vec![0; 500_000]).await.unwrap();
     for id in 100..150 {
         let kv = cluster.client(id);
-        kv.txn(Txn::new().then(Op::get(Keys::all()))).await.unwrap();
+        kv.txn(Txn::new().then(Op::get(Keys::all())).then(Op::delete("absent"))).await.unwrap();
         cluster.network.crash(id.into());
     }
     let bytes = cluster.members[&1].node().backup().await.unwrap().to_bytes().len();
@@ -138,4 +140,63 @@ async fn concurrent_changes_of_different_limits_are_both_kept() {
     assert_eq!((one.unwrap().bytes_max, other.unwrap().history_bytes_max), (7, 8));
     let limits = first.usage().await.unwrap().limits;
     assert_eq!((limits.bytes_max, limits.history_bytes_max), (7, 8));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_that_only_reads_writes_no_entry() {
+    let mut cluster = KvCluster::formed().await;
+    let kv = cluster.client(100);
+    kv.put("a", "1").await.unwrap();
+    let leader = &cluster.members[&cluster.leader().unwrap()];
+    let before = leader.node().status().last.index;
+    for kv in [&kv, &**leader] {
+        let txn = Txn::new().when(quorate_kv::Condition::absent("a")).otherwise(Op::get("a"));
+        let result = kv.txn(txn).await.unwrap();
+        assert_eq!((result.succeeded, result.revision, result.results[0].count), (false, 2, 1));
+    }
+    assert_eq!(leader.node().status().last.index, before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn updates_through_one_client_write_one_entry_each_and_a_suspended_one_blocks_none() {
+    let mut cluster = KvCluster::formed().await;
+    let kv = cluster.client(100);
+    let schema = quorate_kv::raft::state_machine::Schema::exact();
+    let add = || kv.update("count", schema, |count: &mut Option<u64>| *count.get_or_insert(0) += 1);
+    add().await.unwrap();
+    let leader = cluster.members[&cluster.leader().unwrap()].node();
+    let before = leader.status().last.index;
+    assert!(join_all((0..20).map(|_| add())).await.iter().all(Result::is_ok));
+    assert_eq!(leader.status().last.index - before, 20);
+
+    let mut suspended = pin!(add());
+    assert!((&mut suspended).now_or_never().is_none());
+    timeout(SECOND, add()).await.unwrap().unwrap();
+    suspended.await.unwrap();
+    assert_eq!(kv.get_typed("count").await, Ok(Some(23_u64)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_typed_put_goes_on_if_the_reply_to_its_failed_comparison_is_not_kept() {
+    let network = MemoryNetwork::new(1.into());
+    let mut config = Config::new(1).members([(1_u64, "memory:1")]);
+    config.bootstrap_wait = std::time::Duration::ZERO;
+    config.session_bytes_max = 1;
+    let _member = Member::start(config, Memory::new(1), Arc::new(network.join(1.into()))).await.unwrap();
+    let transport = Arc::new(Faulty::new(Arc::new(network.join(100.into())), 1));
+    let kv = Kv::connect(transport.clone(), "memory:1").unwrap();
+    kv.put_typed("key", &"old".repeat(1000)).await.unwrap();
+
+    // The first attempt finds the old value, and its reply is lost on the way.
+    let mut faults = Faults::default();
+    faults.cut = Cut::Inbound;
+    transport.set(faults);
+    let heal = async {
+        sleep(SECOND / 2).await;
+        transport.set(Faults::default());
+    };
+    let new = "new".to_owned();
+    let (written, ()) = tokio::join!(kv.put_typed("key", &new), heal);
+    written.unwrap();
+    assert_eq!(kv.get_typed("key").await, Ok(Some(new)));
 }

@@ -46,8 +46,8 @@ async fn heal(first_use: &str, directory: &Path) {
         members.push(start(&network, directory, id, 3).await);
     }
     let kv = Kv::connect(Arc::new(network.join(9.into())), "memory:1,memory:2,memory:3").unwrap();
-    // An open reads the root of each table, so the value gets a leaf below it.
-    kv.put("other", [0; 9000]).await.unwrap();
+    // An open reads the root of each table, so the value gets a leaf below it. This key fills a page.
+    kv.put([b'o'; 4096], [0; 9000]).await.unwrap();
     kv.put("balance", "EUR 1000").await.unwrap();
     sleep(5 * SECOND).await;
     let id = members[0].status().leader.unwrap().get();
@@ -209,7 +209,7 @@ async fn a_flipped_value_in_the_value_log_is_not_served_or_copied_and_its_member
         let damaged = &members[1];
         damaged.node().snapshot().await.unwrap();
         let file = directory.join("store2");
-        assert!(fs::read(&file).unwrap().starts_with(b"quorate-kv file\x03"));
+        assert!(fs::read(&file).unwrap().starts_with(b"quorate-kv file\x04"));
         flip(&file);
 
         match first_use {

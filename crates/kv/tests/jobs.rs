@@ -246,6 +246,8 @@ async fn after_deploys_the_next_run_follows_from_the_last_run_and_the_new_interv
         deploy(old, 10).await;
         if was_run_by_0_1_4 {
             kv.delete("quorate/jobs/last/job").await.unwrap();
+            let timer = kv.grant((old - 10) * SECOND).await.unwrap();
+            kv.put_with_lease("quorate/jobs/timer/job", "", timer).await.unwrap();
         }
         for _ in 0..4 {
             deploy(new, 35).await;

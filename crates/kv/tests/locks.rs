@@ -253,3 +253,38 @@ async fn try_lock_does_not_wait_for_the_release_of_another_lock() {
     assert!(kv.try_lock("held", 10 * SECOND).await.unwrap().is_none());
     assert!(start.elapsed() < round_trip * 3 / 2, "{:?}", start.elapsed());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_hand_over_writes_one_entry_and_does_not_read_the_queue() {
+    let mut cluster = KvCluster::formed().await;
+    let kv = cluster.client(100);
+    let leader = cluster.members[&cluster.leader().unwrap()].clone();
+    let held = leader.lock("lock", 600 * SECOND).await.unwrap();
+    let mut next = pin!(kv.lock("lock", 600 * SECOND));
+    assert!(timeout(SECOND, &mut next).await.is_err());
+    // The queue behind it fills three pages.
+    let mut later = tokio::task::JoinSet::new();
+    for _ in 0..3 {
+        let leader = leader.clone();
+        later.spawn(async move { leader.campaign("lock", vec![0; 500_000], 600 * SECOND).await });
+    }
+    assert!(timeout(SECOND, &mut next).await.is_err());
+    let mut faults = quorate_transport::faulty::Faults::default();
+    faults.bandwidth = Some(100_000);
+    cluster.transports[&100].set(faults);
+    (1..=3).for_each(|id| cluster.transports[&id].set_peer(100.into(), faults));
+
+    let before = leader.node().status().last.index;
+    held.release().await.unwrap();
+    let lock = timeout(SECOND / 2, next).await.unwrap().unwrap();
+    assert_eq!(leader.node().status().last.index, before + 1);
+    assert_eq!(
+        leader
+            .get(format!("lock\0{:016x}", u64::from(lock.lease().id())))
+            .await
+            .unwrap()
+            .unwrap()
+            .create_revision,
+        lock.token()
+    );
+}

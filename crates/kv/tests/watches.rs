@@ -245,3 +245,29 @@ async fn a_watch_that_was_made_on_an_idle_runtime_works_on_another() {
     idle.shutdown_background();
     assert_eq!(changes.unwrap().unwrap()[0].revision, 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_reads_the_history_only_for_previous_entries_that_it_has_not_seen() {
+    on_both(async |kv| {
+        kv.put("b", "1").await.unwrap();
+        let mut watch = kv.watch(Keys::all()).await.unwrap().with_previous();
+        let mut previous = async || {
+            let changes = watch.next().await.unwrap();
+            Vec::from_iter(changes.into_iter().map(|change| change.previous.map(|it| it.value)))
+        };
+        let put = |value| ["a", "b", "c"].iter().fold(Txn::new(), |txn, key| txn.then(Op::put(key, value)));
+        kv.txn(put("2")).await.unwrap();
+        assert_eq!(previous().await, [None, Some("1".into()), None]);
+
+        // The history loses each of these changes before the watch is asked for it.
+        kv.set_limits(Limits::default().with_history_bytes_max(0)).await.unwrap();
+        kv.txn(put("3")).await.unwrap();
+        kv.delete("b").await.unwrap();
+        kv.put("b", "4").await.unwrap();
+        kv.put("b", "5").await.unwrap();
+        assert_eq!(previous().await, vec![Some("2".into()); 3]);
+        assert_eq!(previous().await, [Some("3".into())]);
+        assert_eq!(previous().await, [None]);
+    })
+    .await;
+}

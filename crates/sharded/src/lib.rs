@@ -1,6 +1,3 @@
-//! [operations]: manual::operations
-//! [design]: manual::design
-//!
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -23,25 +20,10 @@ pub mod internal {
 pub mod manual {
     //! How to run a cluster, and how it works.
 
-    /// [command]: crate::manual::operations#recover-a-range
-    ///
     #[doc = include_str!("../docs/design.md")]
     pub mod design {}
 
-    /// [`docs/guide/changing-types.md`]: #repository
-    /// [runbook]: #repository
-    /// [metrics and alerts]: #repository
-    /// [design page]: crate::manual::design#restores-and-recoveries
-    /// [end a dispute]: #repository
-    /// [acts sooner]: crate::manual::design#following-a-clusters-size
-    /// [access level]: #repository
-    /// [finding a server]: #repository
-    /// [dispute]: #repository
-    /// [any replica]: #repository
-    ///
     #[doc = include_str!("../docs/operations.md")]
-    ///
-    /// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
     pub mod operations {}
 }
 

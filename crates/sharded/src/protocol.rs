@@ -19,8 +19,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
+use crate::state::metadata::recovery::Assumption;
 use crate::state::metadata::{Replicas, Restore, recovery};
-use crate::state::range::{Assumption, Handover, Page, RestoreStep, Ticket};
+use crate::state::range::{Handover, Page, RestoreStep, Ticket};
 use crate::types::codec::{cause, decode, encode};
 
 /// The transport protocol ID of the calls to a [`Server`](crate::Server).

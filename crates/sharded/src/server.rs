@@ -47,8 +47,8 @@ use tokio::time::{Instant, timeout};
 use tracing::Instrument;
 
 use self::downloads::Downloads;
-use self::launcher::Launcher;
-use self::replicas::{Idle, METADATA_REPLICA, Replica};
+use self::launcher::{Launcher, METADATA_REPLICA};
+use self::replicas::{Idle, Replica};
 use self::shard_type::ShardType;
 use self::storage::Store;
 use crate::protocol::{PROTOCOL, Peers, ReplicaState, Reports};

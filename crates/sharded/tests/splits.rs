@@ -19,14 +19,14 @@ fn with_defaults(config: &mut Config) {
 }
 
 /// The longest wait of a command for `z` until the cluster has this many ranges.
-async fn longest_wait(cluster: &ShardedCluster, ranges: usize) -> Duration {
+async fn longest_wait(cluster: &ShardedCluster, ranges: usize, pause: Duration) -> Duration {
     let mut longest = Duration::ZERO;
     let write = async {
         loop {
             let start = Instant::now();
             cluster.client.propose("z", Command::Append(0)).await.unwrap();
             longest = longest.max(start.elapsed());
-            sleep(ms(50)).await;
+            sleep(pause).await;
         }
     };
     tokio::select! { biased; _ = cluster.until(|status| status.ranges.len() == ranges) => {}, () = write => {} }
@@ -44,7 +44,7 @@ async fn a_split_sends_no_data_and_blocks_its_keys_for_a_few_round_trips() {
         cluster.client.propose(key, Command::Resize(10 << 20)).await.unwrap();
     }
     let start = Instant::now();
-    let longest = longest_wait(&cluster, 2).await;
+    let longest = longest_wait(&cluster, 2, ms(50)).await;
     assert!(longest < ms(1000) && start.elapsed() < ms(10_000), "{longest:?} in {:?}", start.elapsed());
     let status = cluster.client.status().await.unwrap();
     assert_eq!(status.ranges[0].partition.replicas().len(), 3);
@@ -67,7 +67,7 @@ async fn a_merge_grows_its_pages_in_spite_of_long_round_trips() {
     for key in ["a", "z"] {
         cluster.client.propose(key, Command::Resize(1)).await.unwrap();
     }
-    let longest = longest_wait(&cluster, 1).await;
+    let longest = longest_wait(&cluster, 1, ms(50)).await;
     assert!(longest < ms(6000), "{longest:?}");
 }
 
@@ -118,4 +118,16 @@ async fn busy_ranges_get_different_leaders_and_keep_them() {
         assert_eq!(leaders(&cluster.client.status().await.unwrap()), after);
     };
     tokio::select! { biased; () = spread => {}, _ = load => {} }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_split_on_a_fast_network_waits_for_no_heartbeat() {
+    let cluster = ShardedCluster::new(3, with_defaults).await;
+    cluster.set_faults(|faults| faults.delay = ms(1));
+    for key in ["a", "z"] {
+        cluster.client.propose(key, Command::Resize(10 << 20)).await.unwrap();
+    }
+    // The clock is paused, so only round trips and timers count. A heartbeat interval is 60 ms.
+    let longest = longest_wait(&cluster, 2, ms(10)).await;
+    assert!(longest < ms(30), "{longest:?}");
 }

@@ -13,7 +13,6 @@ impl Kv {
     #[must_use]
     pub fn for_own_records(&self) -> Self {
         let mut kv = self.with_consistency(Consistency::Linearizable);
-        kv.is_batching = false;
         kv.is_exempt = true;
         kv
     }

@@ -1,5 +1,6 @@
 //! The [`Kv`] handle with its reads and writes. The sibling modules add updates, leases, locks and limits.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,19 +15,22 @@ use quorate_transport::Transport;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
-use crate::client::batch::{self, Batcher, Kind};
+use crate::client::batch::Batchers;
+use crate::client::page_bytes::PageBytes;
 use crate::client::{scan, update};
 use crate::types::error::Size;
 use crate::types::message::{
     Command, Query, Reply, ScanPage, StoreCommand, StoreEvent, StoreQuery, accepted, encode_put, unexpected,
+    write_put,
 };
-use crate::types::txn::{Compare, TxnResult};
+use crate::types::txn::{Compare, ReadOnlyTxn, SMALL_PUT_BYTES, TxnResult};
 use crate::types::wire::{self, Wire};
 use crate::{Condition, Entry, Error, Keys, LeaseId, Op, Revision, Scan, Store, Txn, Watch};
 
 /// The store's API, from a [`Member`](crate::Member) or from [`connect`](Self::connect). Clones share the
-/// connection.
+/// connection, and send their concurrent calls [together](crate::manual::semantics#batches).
 ///
 /// Each call is linearizable, and retries through elections and failed servers for up to 15 s. A write is
 /// applied once.
@@ -45,13 +49,12 @@ use crate::{Condition, Entry, Error, Keys, LeaseId, Op, Revision, Scan, Store, T
 pub struct Kv {
     pub(crate) client: Client<Store>,
     pub(crate) consistency: Consistency,
-    pub(super) is_batching: bool,
     /// Whether it writes the records of jobs, which a full store takes too.
     pub(super) is_exempt: bool,
     /// Whether its leases outlast a time in which its own member is behind.
-    is_hedging_renewals: bool,
-    gets: Arc<Batcher>,
-    puts: Arc<Batcher>,
+    pub(super) is_hedging_renewals: bool,
+    pub(super) batchers: Arc<Batchers>,
+    pub(super) turns: Arc<update::Turns>,
     /// The leases of the dropped locks whose release has not ended.
     pub(crate) releases: tokio::sync::watch::Sender<BTreeSet<LeaseId>>,
     /// A member's handles keep all of it running.
@@ -84,16 +87,13 @@ impl Kv {
     }
 
     pub(crate) fn new(client: Client<Store>, services: Option<Arc<Services>>) -> Self {
-        let gets = Batcher::new(Kind::Gets);
-        let puts = Batcher::new(Kind::Puts);
         Self {
             client,
             consistency: Consistency::Linearizable,
-            is_batching: false,
             is_exempt: false,
             is_hedging_renewals: true,
-            gets,
-            puts,
+            batchers: Arc::default(),
+            turns: Arc::default(),
             releases: tokio::sync::watch::Sender::default(),
             services,
         }
@@ -107,11 +107,10 @@ impl Kv {
         Self { consistency, ..self.clone() }
     }
 
-    /// A handle that sends concurrent calls [together](crate::manual::semantics#batches), which raises their
-    /// throughput. Clone it for the tasks that share the connection.
+    /// Checks that the cluster takes [batches](crate::manual::semantics#batches) of puts, and returns a clone.
     ///
-    /// Each put keeps its own revision and result. It proposes one command, to learn whether the cluster
-    /// takes batches.
+    /// Each handle batches its concurrent calls without this call, but its first puts go alone while it makes
+    /// the same check. The check proposes one command.
     ///
     /// # Errors
     ///
@@ -119,8 +118,8 @@ impl Kv {
     /// store's version 1, and [`ClientError::TooLarge`] if the members' `command_bytes_max` is below 17 KiB.
     #[doc(alias("pipelining", "coalesce", "group commit"))]
     pub async fn with_batching(&self) -> Result<Self, Error> {
-        batch::probe(&self.client).await?;
-        Ok(Self { is_batching: true, ..self.clone() })
+        self.batchers.puts.prepare(&self.client).await?;
+        Ok(self.clone())
     }
 
     /// Frees this client's idle sessions in the cluster, which otherwise expire or are evicted.
@@ -145,19 +144,18 @@ impl Kv {
     /// }
     /// ```
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>, Error> {
-        let key = key.as_ref();
+        self.get_bytes(key.as_ref()).await
+    }
+
+    async fn get_bytes<'a>(&'a self, key: &[u8]) -> Result<Option<Entry>, Error> {
         Size::Key.check(key.len() as u64)?;
-        // The call counts as in flight until this function returns, even if it goes alone. Later calls then
-        // form a batch.
-        let mut call;
-        let mut batched_reply = None;
-        if self.is_batching && self.consistency == Consistency::Linearizable {
-            call = self.gets.enter(&self.client, |out| wire::write_bytes(key, out));
-            batched_reply = call.reply().await;
-        }
-        let reply = match batched_reply {
-            Some(reply) => reply,
-            None => Box::pin(self.query(self.consistency, Query::Get(Bytes::copy_from_slice(key)))).await,
+        let alone = |kv: Cow<'a, Self>| async move {
+            kv.query(kv.consistency, Query::Get(Bytes::copy_from_slice(key))).await
+        };
+        let reply = if self.consistency == Consistency::Linearizable {
+            self.coalesce(&self.batchers.gets, None, |out| wire::write_bytes(key, out), alone).await
+        } else {
+            Box::pin(alone(Cow::Borrowed(self))).await
         };
         match reply? {
             Reply::Entry(entry) => Ok(entry),
@@ -181,16 +179,18 @@ impl Kv {
         self.put_bytes(key.as_ref(), value.as_ref()).await
     }
 
-    async fn put_bytes(&self, key: &[u8], value: &[u8]) -> Result<Revision, Error> {
-        if self.is_batching {
-            return Ok(Box::pin(self.txn(Txn::new().then(Op::put(key, value)))).await?.revision);
-        }
+    async fn put_bytes<'a>(&'a self, key: &[u8], value: &[u8]) -> Result<Revision, Error> {
         Txn::check_put(key, value)?;
-        self.puts.settle().await;
-        match accepted(self.client.propose_encoded(encode_put(key, value)).await?)? {
-            Reply::Txn(result) => Ok(result.revision),
-            other => Err(unexpected(&other)),
-        }
+        let alone = |kv: Cow<'a, Self>| async move {
+            accepted(kv.client.propose_encoded(encode_put(key, value)).await?)
+        };
+        let reply = match self.outwait_batched_puts(|other| other == key).await? {
+            None if key.len() + value.len() <= SMALL_PUT_BYTES => {
+                self.coalesce(&self.batchers.puts, Some(key), |out| write_put(key, value, out), alone).await
+            }
+            late => Box::pin(alone(late.map_or(Cow::Borrowed(self), Cow::Owned))).await,
+        };
+        Ok(txn_result(reply?)?.revision)
     }
 
     /// Deletes a key, a prefix or a range, in one revision. Returns the number of deleted keys.
@@ -215,7 +215,8 @@ impl Kv {
     /// revision misses no change.
     pub async fn get_with_revision(&self, key: impl AsRef<[u8]>) -> Result<(Option<Entry>, Revision), Error> {
         Size::Key.check(key.as_ref().len() as u64)?;
-        let mut page = self.scan_page(self.consistency, Keys::one(key), None, 1, true).await?;
+        let mut page =
+            self.scan_page(self.consistency, Keys::one(key), None, 1, true, PageBytes::Small).await?;
         Ok((page.entries.pop(), page.current))
     }
 
@@ -237,7 +238,9 @@ impl Kv {
     /// It is not atomic: a key that is put meanwhile may stay. After an error or a cancellation, call it
     /// again to delete the rest.
     pub async fn delete_in_parts(&self, keys: impl Into<Keys>) -> Result<u64, Error> {
-        let mut rest = Some(keys.into());
+        let keys = keys.into();
+        self.outwait_batched_puts(|key| keys.contains(key)).await?;
+        let mut rest = Some(keys);
         let mut deleted = 0;
         while let Some(keys) = rest.clone() {
             match self.delete_part(keys).await {
@@ -261,7 +264,9 @@ impl Kv {
     /// Deletes as many of the first keys as one page of a scan lists. Returns their number, and the keys that
     /// are left.
     async fn delete_part(&self, keys: Keys) -> Result<(u64, Option<Keys>), Error> {
-        let page = self.scan_page(Consistency::Linearizable, keys.clone(), None, u64::MAX, false).await?;
+        let page = self
+            .scan_page(Consistency::Linearizable, keys.clone(), None, u64::MAX, false, PageBytes::Small)
+            .await?;
         let part = page.next.as_ref().map_or(keys.clone(), |next| Keys::range(keys.start(), next));
         let count = if page.entries.is_empty() { 0 } else { self.delete(part).await? };
         Ok((count, page.next.map(|next| scan::from_key(&keys, &next))))
@@ -270,7 +275,8 @@ impl Kv {
 
 /// # Transactions and conditional writes
 impl Kv {
-    /// Runs a transaction. If any operation fails, none takes effect.
+    /// Runs a transaction. If any operation fails, none takes effect. One that only reads writes nothing to the
+    /// log, and is linearizable on any handle.
     ///
     /// ```
     /// use quorate_kv::{Condition, Error, Kv, Op, Txn};
@@ -286,22 +292,24 @@ impl Kv {
     /// ```
     pub async fn txn(&self, txn: Txn) -> Result<TxnResult, Error> {
         txn.check()?;
-        self.puts.settle().await;
-        // As in `get`, the call counts as in flight until this function returns.
-        let mut call;
-        let mut batched_reply = None;
-        if self.is_batching && txn.is_small_put() {
-            call = self.puts.enter(&self.client, |out| txn.write(out));
-            batched_reply = call.reply().await;
+        if txn.is_read_only() {
+            match Box::pin(self.query(Consistency::Linearizable, Query::Txn(ReadOnlyTxn(txn.clone())))).await
+            {
+                // A server of the previous release takes it only as a command.
+                Err(Error::Client(ClientError::Codec(_))) => {}
+                reply => return txn_result(reply?),
+            }
         }
-        let reply = match batched_reply {
-            Some(reply) => reply,
-            None => Box::pin(self.propose(Command::Txn(txn))).await,
+        let reply = match self.outwait_batched_puts(|key| txn.keys().any(|keys| keys.contains(key))).await? {
+            None if txn.is_small_put() && !self.is_exempt => self.small_put(&txn).await,
+            late => Box::pin(late.as_ref().unwrap_or(self).propose(Command::Txn(txn))).await,
         };
-        match reply? {
-            Reply::Txn(result) => Ok(result),
-            other => Err(unexpected(&other)),
-        }
+        txn_result(reply?)
+    }
+
+    async fn small_put<'a>(&'a self, txn: &Txn) -> Result<Reply, Error> {
+        let alone = |kv: Cow<'a, Self>| async move { kv.propose(Command::Txn(txn.clone())).await };
+        self.coalesce(&self.batchers.puts, txn.key_of_small_put(), |out| txn.write(out), alone).await
     }
 
     /// Puts a value if the key does not exist. Returns whether it did so.
@@ -360,8 +368,9 @@ impl Kv {
         Scan::new(self.clone(), keys.into())
     }
 
-    /// Counts the keys of a prefix or a range, at one revision. It reads their keys, so its cost grows with
-    /// their number.
+    /// Counts the keys of a prefix or a range, at one revision. The server passes over the keys and sends
+    /// only their number, so the cost grows with that number. If the store is written faster than the count can
+    /// follow, the client lists the keys instead.
     pub async fn count(&self, keys: impl Into<Keys>) -> Result<u64, Error> {
         self.scan(keys).count().await
     }
@@ -494,10 +503,17 @@ impl Kv {
         revisions: Option<(Revision, Revision)>,
         limit: u64,
         has_values: bool,
+        page_bytes: PageBytes,
     ) -> Result<ScanPage, Error> {
         let revision = revisions.map(|(read, _)| read);
         let put_by = revisions.map_or(Revision::MAX, |(_, put_by)| put_by);
-        match self.query(consistency, Query::Scan { keys, revision, limit, has_values, put_by }).await? {
+        let query = match page_bytes {
+            PageBytes::Large => Query::LargeScan { keys, revision, limit, has_values, put_by },
+            PageBytes::Small | PageBytes::AlwaysSmall => {
+                Query::Scan { keys, revision, limit, has_values, put_by }
+            }
+        };
+        match self.query(consistency, query).await? {
             Reply::Scan(page) => Ok(page),
             other => Err(unexpected(&other)),
         }
@@ -520,6 +536,11 @@ impl Kv {
         Self { is_hedging_renewals: false, ..self.clone() }
     }
 
+    /// Returns a handle that continues a call, and times out when that would.
+    pub(super) fn with_deadline(&self, deadline: Instant) -> Self {
+        Self { client: self.client.with_deadline(deadline), ..self.clone() }
+    }
+
     pub(super) async fn propose(&self, command: Command) -> Result<Reply, Error> {
         accepted(match command {
             // A renewal must not queue behind this client's writes, nor wait for a member that is behind,
@@ -539,6 +560,13 @@ impl Kv {
 impl From<Client<Store>> for Kv {
     fn from(client: Client<Store>) -> Self {
         Self::new(client, None)
+    }
+}
+
+fn txn_result(reply: Reply) -> Result<TxnResult, Error> {
+    match reply {
+        Reply::Txn(result) => Ok(result),
+        other => Err(unexpected(&other)),
     }
 }
 

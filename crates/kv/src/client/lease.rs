@@ -57,6 +57,19 @@ impl Lease {
             sent = Instant::now();
             kv.renew(id).await?;
         }
+        Ok(Self::renewing(kv, id, ttl, sent))
+    }
+
+    /// Takes over a lease whose last confirmed grant or renewal was sent at `sent`. It renews the lease first
+    /// only if that is due.
+    pub(crate) async fn adopt(kv: &Kv, id: LeaseId, ttl: Duration, sent: Instant) -> Result<Self, Error> {
+        if sent.elapsed() > ttl / 3 {
+            return kv.keep_alive(id).await;
+        }
+        Ok(Self::renewing(kv.clone(), id, ttl, sent))
+    }
+
+    fn renewing(kv: Kv, id: LeaseId, ttl: Duration, sent: Instant) -> Self {
         let publisher = Publisher::new(LeaseStatus::renewed(sent, ttl));
         let observer = publisher.observer();
         let renewing = renew(kv.clone(), id, ttl, sent, publisher);
@@ -66,7 +79,7 @@ impl Lease {
                 Either::Right((error, _)) => Err(error),
             }
         });
-        Ok(Self { kv, id, observer, renewals })
+        Self { kv, id, observer, renewals }
     }
 
     /// The ID, for [`Kv::put_with_lease`].

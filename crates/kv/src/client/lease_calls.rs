@@ -1,9 +1,11 @@
 //! The client's calls that grant, renew, list and revoke leases.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use crate::types::lease_info::LeaseInfo;
 use crate::types::message::{Command, Query, Reply, unexpected};
+use crate::types::wire::Wire;
 use crate::{Error, Kv, Lease, LeaseId};
 
 /// # Leases
@@ -70,8 +72,17 @@ impl Kv {
         Ok(all)
     }
 
+    async fn renew_in_batch<'a>(&'a self, lease: LeaseId) -> Result<Reply, Error> {
+        let alone = |kv: Cow<'a, Self>| async move { kv.propose(Command::Renew(lease)).await };
+        self.coalesce(&self.batchers.renewals, None, |out| lease.write(out), alone).await
+    }
+
     async fn lease_call(&self, command: Command) -> Result<(LeaseId, Duration), Error> {
-        match self.propose(command).await? {
+        let reply = match command {
+            Command::Renew(lease) if self.is_hedging_renewals => self.renew_in_batch(lease).await,
+            command => Box::pin(self.propose(command)).await,
+        };
+        match reply? {
             Reply::Lease { id, remaining } => Ok((id, remaining)),
             other => Err(unexpected(&other)),
         }

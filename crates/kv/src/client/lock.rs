@@ -20,8 +20,10 @@
 //! }
 //! ```
 
+mod claim;
 pub mod job;
 mod key_watch;
+mod outages;
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -30,9 +32,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use quorate_raft::client::Consistency;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use self::claim::{Claim, REVOCATION_MAX};
 use self::key_watch::KeyWatch;
+use self::outages::through_outages;
+use crate::types::error::Size;
 pub use crate::types::lease_info::LeaseInfo;
 use crate::types::txn::Compare;
 use crate::{Condition, Entry, Error, Keys, Kv, Lease, LeaseId, Op, Revision, Scan, Txn, Watch};
@@ -156,7 +161,7 @@ impl Lock {
 
     /// The condition that guards a write to the store.
     pub fn is_held(&self) -> Condition {
-        Condition::lease(&self.claim.key, Compare::Equal, Some(self.claim.lease))
+        self.claim.is_valid()
     }
 
     /// The lock's lease, for its health and events, or for keys that end with the lock.
@@ -280,15 +285,22 @@ impl Queue {
     }
 
     fn key(&self, lease: LeaseId) -> Vec<u8> {
-        [&self.prefix, format!("{:016x}", u64::from(lease)).as_bytes()].concat()
+        let digit = |at: u32| b"0123456789abcdef"[(u64::from(lease) >> (4 * at)) as usize % 16];
+        self.prefix.iter().copied().chain((0..16).rev().map(digit)).collect()
     }
 
     async fn claim(&self, ttl: Duration) -> Result<Claim, Error> {
+        let requested = Instant::now();
         let lease = self.kv.grant(ttl).await?;
-        Ok(Claim { kv: self.kv.clone(), key: self.key(lease), lease, is_revoked: false })
+        Ok(Claim { kv: self.kv.clone(), key: self.key(lease), lease, requested, is_revoked: false })
     }
 
-    /// The claims in order of arrival, and the scan that has read them. Other keys may share the prefix.
+    /// Other keys may share the prefix.
+    fn is_claim(&self, entry: &Entry) -> bool {
+        entry.lease.is_some_and(|lease| entry.key == self.key(lease))
+    }
+
+    /// The claims in order of arrival, and the scan that has read them.
     async fn read(&self) -> Result<(Vec<Entry>, Scan), Error> {
         loop {
             let mut scan = self.kv.scan(Keys::prefix(&self.prefix));
@@ -296,7 +308,7 @@ impl Queue {
                 Err(Error::Compacted { .. } | Error::Restored) => continue,
                 claims => claims?,
             };
-            claims.retain(|entry| entry.lease.is_some_and(|lease| entry.key == self.key(lease)));
+            claims.retain(|entry| self.is_claim(entry));
             claims.sort_by_key(|entry| entry.create_revision);
             return Ok((claims, scan));
         }
@@ -314,15 +326,18 @@ impl Queue {
     /// A renewal resets `losses`.
     async fn acquire(&self, value: &[u8], ttl: Duration, losses: &mut usize) -> Result<Lock, Error> {
         let claim = through_outages(|| self.claim(ttl)).await?;
+        let mut confirmed = claim.requested;
         let renewals = async {
             // A waiter on a member that is behind would not see its turn, and so must leave the queue.
             let kv = self.kv.without_hedged_renewals();
             let mut pause = ttl / 3;
             loop {
                 sleep(pause).await;
+                let sent = Instant::now();
                 pause = match timeout(ttl / 4, kv.renew(claim.lease)).await {
                     Ok(Ok(())) => {
                         *losses = 0;
+                        confirmed = sent;
                         ttl / 3
                     }
                     Ok(Err(error)) if !error.is_transient() => return error,
@@ -334,7 +349,7 @@ impl Queue {
             Either::Left((token, _)) => token?,
             Either::Right((error, _)) => return Err(error),
         };
-        let lease = through_outages(|| self.kv.keep_alive(claim.lease)).await?;
+        let lease = through_outages(|| Lease::adopt(&self.kv, claim.lease, ttl, confirmed)).await?;
         Ok(Lock { claim, lease, token, key_watch: KeyWatch::new() })
     }
 
@@ -347,74 +362,43 @@ impl Queue {
                 .iter()
                 .position(|entry| entry.key == claim.key)
                 .ok_or(Error::LeaseNotFound(claim.lease))?;
-            let Some(ahead) = claims[..own].last() else { return Ok(claims[own].create_revision) };
-            // Watching only the claim ahead makes a release wake one waiter. That claim may also have left
-            // without ever holding the lock, so the queue is read again.
-            let _ = scan.watch_keys(Keys::one(&ahead.key)).next().await;
+            let token = claims[own].create_revision;
+            let ahead = &claims[..own];
+            if let Some(previous) = ahead.last() {
+                // Watching only the previous claim makes a release wake one waiter.
+                let _ = scan.watch_keys(Keys::one(&previous.key)).next().await;
+            }
+            // That claim may also have left without ever holding the lock. The queue is then read again.
+            if through_outages(|| self.is_first(claim, token, ahead)).await? {
+                return Ok(token);
+            }
         }
     }
-}
 
-/// Repeats `call` while it fails with a transient error.
-///
-/// A waiter must not give up its claim in an outage. The claim's lease would outlast the outage, and block
-/// the waiter's next claim.
-async fn through_outages<T, F: Future<Output = Result<T, Error>>>(call: impl Fn() -> F) -> Result<T, Error> {
-    loop {
-        match call().await {
-            Err(error) if error.is_transient() => {}
-            result => return result,
+    /// Whether the claim is still valid, and all that were `ahead` of it have left. No other claim can get
+    /// ahead of it.
+    ///
+    /// Keys sort by their lease, and so nearly in order of arrival. The range of those claims therefore has
+    /// few of the later ones, however long the queue is.
+    async fn is_first(&self, claim: &Claim, token: Revision, ahead: &[Entry]) -> Result<bool, Error> {
+        let is_same = Condition::create_revision(&claim.key, Compare::Equal, token);
+        let mut txn = Txn::new().when(claim.is_valid()).when(is_same);
+        let keys = || ahead.iter().map(|entry| &entry.key[..]);
+        if let (Some(lowest), Some(highest)) = (keys().min(), keys().max()) {
+            txn = txn.then(Op::get(Keys::range(lowest, [highest, &[0]].concat())));
         }
-    }
-}
-
-/// A place in a queue, which ends when it is dropped.
-#[derive(Debug)]
-struct Claim {
-    kv: Kv,
-    key: Vec<u8>,
-    lease: LeaseId,
-    is_revoked: bool,
-}
-
-impl Claim {
-    async fn revoke(mut self) -> Result<(), Error> {
-        let result = self.kv.revoke(self.lease).await;
-        self.is_revoked = true;
-        if matches!(result, Err(Error::LeaseNotFound(_))) { Ok(()) } else { result }
-    }
-}
-
-impl Drop for Claim {
-    fn drop(&mut self) {
-        if self.is_revoked {
-            return;
+        let result = match self.kv.txn(txn).await {
+            Err(Error::TooLarge { what: Size::Reads, .. }) => return Ok(false),
+            result => result?,
+        };
+        if !result.succeeded {
+            return Err(Error::LeaseNotFound(claim.lease));
         }
-        // Outside a runtime nothing can be sent, and the lease expires.
-        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let release = Release { kv: self.kv.clone(), lease: self.lease };
-        release.kv.releases.send_if_modified(|pending| pending.insert(self.lease));
-        runtime.spawn(async move {
-            let _ = timeout(REVOCATION_MAX, release.kv.revoke(release.lease)).await;
-            drop(release);
-        });
-    }
-}
-
-/// A revocation in the background. It leaves the pending releases when it ends, or when its runtime drops it.
-struct Release {
-    kv: Kv,
-    lease: LeaseId,
-}
-
-impl Drop for Release {
-    fn drop(&mut self) {
-        self.kv.releases.send_if_modified(|pending| pending.remove(&self.lease));
+        let mut found = result.results.iter().flat_map(|result| &result.entries);
+        Ok(!found.any(|entry| entry.create_revision < token && self.is_claim(entry)))
     }
 }
 
 /// How many leases in a row may end without a renewal before a call gives up. A slow link may never keep a
 /// short one alive.
 const LOSSES_MAX: usize = 3;
-/// A revocation in the background keeps a member running, so it must end soon.
-const REVOCATION_MAX: Duration = Duration::from_secs(2);

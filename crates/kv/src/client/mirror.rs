@@ -1,19 +1,19 @@
 //! A copy of some keys in this process's memory, which a task keeps current.
 
 mod follower;
+mod report;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock, Weak};
 
-use bytes::Bytes;
 use quorate_driver::handle::{Events, Handle, Observer, Publisher, Stop, Task, Unhealthy, Watch};
 use quorate_driver::simulation::in_order;
 use quorate_raft::client::{ClientError, Consistency};
 
-use self::follower::Follower;
+use self::follower::{Entries, Follower};
+pub use self::report::{MirrorEvent, MirrorStatus};
 use super::kv::Services;
-use crate::{Change, Entry, Error, Keys, Kv, Revision};
+use crate::{Entry, Error, Keys, Kv};
 
 /// A local copy of some keys, from [`Kv::mirror`]. A read sends no message.
 ///
@@ -35,35 +35,6 @@ pub struct Mirror {
     member: Weak<Services>,
     /// The number of updates when [`changed`](Self::changed) last returned on this clone.
     seen_updates: u64,
-}
-
-type Entries = BTreeMap<Bytes, Entry>;
-
-/// The state of a [`Mirror`].
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
-pub struct MirrorStatus {
-    /// The revision of the latest load or change. It is `None` until the keys are loaded.
-    pub revision: Option<Revision>,
-    /// Why the latest attempt to load or follow the keys has failed. It is cleared once the copy has caught
-    /// up.
-    pub error: Option<Error>,
-    /// Counts the loads and changes. A revision could not, because a restore can repeat it.
-    updates: u64,
-}
-
-/// An update of a [`Mirror`], which its reads already show.
-#[derive(Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub enum MirrorEvent {
-    /// All keys were loaded, for the first time or again. Any key may have changed.
-    #[non_exhaustive]
-    Loaded {
-        /// The revision that was read.
-        revision: Revision,
-    },
-    /// One revision has changed these keys.
-    Changed(Vec<Change>),
 }
 
 /// # Local copies

@@ -1,12 +1,17 @@
 //! Paged reads of a range of keys at one revision.
 
 mod overlay;
+#[cfg(test)]
+mod tests;
 
 use futures_util::future::try_join;
 use quorate_raft::client::{ClientError, Consistency};
 use quorate_raft::session::ReadToken;
+use tokio::time::Instant;
 
 use self::overlay::Overlay;
+use crate::client::page_bytes::PageBytes;
+use crate::types::message::{Query, Reply, Tally, unexpected};
 use crate::{Entry, Error, Keys, Kv, Revision, Watch};
 
 /// Reads keys in order, in pages, as they were at one revision. It holds nothing on the server.
@@ -39,6 +44,7 @@ pub struct Scan {
     rest: Option<Keys>,
     revision: Option<Revision>,
     page_size: u64,
+    page_bytes: PageBytes,
     /// Identifies the log that the revision belongs to, so that a restore is noticed. Each page sets it.
     read_token: Option<ReadToken>,
     has_values: bool,
@@ -56,6 +62,7 @@ impl Scan {
             keys,
             revision: None,
             page_size: u64::MAX,
+            page_bytes: PageBytes::Small,
             read_token: None,
             has_values: true,
             store_revision: None,
@@ -68,8 +75,8 @@ impl Scan {
         Self { revision: Some(revision), overlay: None, ..self }
     }
 
-    /// Limits a page to this many entries, at least 1. A page also ends at about 256 KiB, so it may have
-    /// fewer.
+    /// Limits a page to this many entries, at least 1. A page also ends at about 256 KiB, or at 768 KiB
+    /// while pages arrive quickly, so it may have fewer.
     #[doc(alias = "limit")]
     pub fn page_size(self, entries: usize) -> Self {
         Self { page_size: entries as u64, ..self }
@@ -100,30 +107,48 @@ impl Scan {
     ///
     /// [`Error::Compacted`] once the history has lost the revision, and [`Error::FutureRevision`] if it does
     /// not exist yet. [`Error::Restored`] if the cluster was restored meanwhile. After a
-    /// [transient](Error::is_transient) error, call again.
+    /// [transient](Error::is_transient) error, call again. If a large page times out, the call tries a small one
+    /// first, so it can take twice the client's timeout to fail.
     pub async fn next_page(&mut self) -> Result<Option<Vec<Entry>>, Error> {
         while let Some(keys) = self.rest.clone() {
-            // After the first page, a local read could reach a server that lacks the scan's revision. A
-            // sequential read waits until the server has caught up with the client's token, which covers that
-            // page. A stronger level is not lowered, because a server that is cut off may not have had its
-            // state checked against its peers'.
-            let consistency = match self.kv.consistency {
-                Consistency::Local if self.read_token.is_some() => Consistency::Sequential,
-                consistency => consistency,
-            };
+            let consistency = self.consistency();
             // The page is read at the overlay's base, without the entries that were put after the scan's own
             // revision.
             let revisions = self.revision.map(|own| (self.overlay.as_ref().map_or(own, Overlay::base), own));
-            let read =
-                self.kv.scan_page(consistency, keys.clone(), revisions, self.page_size, self.has_values);
+            let page_bytes = self.page_bytes;
+            if page_bytes == PageBytes::Large {
+                // If this page fails or is cancelled, the link may have become too slow for it.
+                self.page_bytes = PageBytes::Small;
+            }
+            let read = self.kv.scan_page(
+                consistency,
+                keys.clone(),
+                revisions,
+                self.page_size,
+                self.has_values,
+                page_bytes,
+            );
             // Meanwhile the overlay fetches the old entries of the keys that have changed, which moves its
             // base forward.
             let follow = async {
                 let Some(overlay) = &mut self.overlay else { return Ok(()) };
                 overlay.follow(&self.kv, consistency, &keys, self.has_values).await
             };
+            let start = Instant::now();
             let page = try_join(read, follow).await;
+            let is_refused = matches!(page, Err(Error::Client(ClientError::Codec(_))));
+            if is_refused && page_bytes == PageBytes::Large {
+                // The server is of the previous release.
+                self.page_bytes = PageBytes::AlwaysSmall;
+                continue;
+            }
+            if page_bytes == PageBytes::Large && page.as_ref().is_err_and(Error::is_transient) {
+                continue;
+            }
             let (mut page, ()) = self.unless_restored(page)?;
+            // A page that has ended at `page_size` says little about the link.
+            let is_cut = page.entries.len() as u64 >= self.page_size;
+            self.page_bytes = if is_cut { page_bytes } else { page_bytes.next(start.elapsed()) };
             // Without `at`, the scan's revision is the store's at the first page.
             let revision = *self.revision.get_or_insert(page.current);
             self.overlay
@@ -158,6 +183,9 @@ impl Scan {
 
     /// Counts the remaining keys, without their values.
     ///
+    /// A scan that has no revision yet is counted on the server, as by [`Kv::count`]. Any other downloads its
+    /// keys.
+    ///
     /// # Cancel safety
     ///
     /// If the future is dropped or fails, the scan is unchanged.
@@ -166,6 +194,18 @@ impl Scan {
     ///
     /// As for [`next_page`](Self::next_page).
     pub async fn count(&mut self) -> Result<u64, Error> {
+        if self.revision.is_none() {
+            match self.clone().count_on_server().await {
+                Ok(Some((count, ended))) => {
+                    *self = ended;
+                    return Ok(count);
+                }
+                Ok(None) => {}
+                // The server is of the previous release.
+                Err(Error::Client(ClientError::Codec(_))) => {}
+                Err(error) => return Err(error),
+            }
+        }
         let mut count = 0;
         let mut scan = self.clone().keys_only();
         while let Some(page) = scan.next_page().await? {
@@ -173,6 +213,33 @@ impl Scan {
         }
         *self = scan;
         Ok(count)
+    }
+
+    /// Returns the count, and the scan at its end. Returns `None` if a step has only followed the writes since
+    /// the previous one, because such a count might never end.
+    async fn count_on_server(mut self) -> Result<Option<(u64, Self)>, Error> {
+        let mut earlier: Option<Tally> = None;
+        loop {
+            let uncounted = earlier.as_ref().and_then(|tally| tally.uncounted.clone());
+            let query = Query::Count { keys: self.keys.clone(), earlier };
+            let reply = self.kv.query(self.consistency(), query).await;
+            let tally = match self.unless_restored(reply)? {
+                Reply::Count(tally) => tally,
+                other => return Err(unexpected(&other)),
+            };
+            self.read_token = Some(self.kv.client.read_token());
+            if tally.uncounted.is_none() {
+                let revision = Some(tally.from.0.saturating_sub(1));
+                return Ok(Some((
+                    tally.count,
+                    Self { rest: None, revision, store_revision: revision, ..self },
+                )));
+            }
+            if tally.uncounted == uncounted {
+                return Ok(None);
+            }
+            earlier = Some(tally);
+        }
     }
 
     /// Watches the same keys from the next revision, so that no change is missed or seen twice. Before the
@@ -185,6 +252,17 @@ impl Scan {
     pub(crate) fn watch_keys(&self, keys: Keys) -> Watch {
         let next = self.revision.map_or(1, |revision| revision.saturating_add(1));
         Watch::from_revision(self.kv.clone(), keys, next, self.read_token.unwrap_or_default())
+    }
+
+    /// After the first page, a local read could reach a server that lacks the scan's revision. A sequential
+    /// read waits until the server has caught up with the client's token, which covers that page. A stronger
+    /// level is not lowered, because a server that is cut off may not have had its state checked against its
+    /// peers'.
+    fn consistency(&self) -> Consistency {
+        match self.kv.consistency {
+            Consistency::Local if self.read_token.is_some() => Consistency::Sequential,
+            consistency => consistency,
+        }
     }
 
     /// Read tokens of different logs do not compare, which shows that the cluster was restored or replaced.

@@ -1,16 +1,19 @@
 //! The typed writes. Each is conditional on the value that it has read, and repeats if another writer comes
 //! first.
 
+mod turns;
+
 use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::{Backoff, Jitter, Rng, Schema};
-use quorate_raft::client::Consistency;
+use quorate_raft::client::{ClientError, Consistency};
 use quorate_transport::codec::{Codec, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep};
 
+pub(crate) use self::turns::Turns;
 use crate::types::entry::decodable;
 use crate::types::txn::TxnResult;
 use crate::{Condition, Entry, Error, Keys, Kv, Op, Revision, Txn};
@@ -29,6 +32,9 @@ impl Kv {
     /// key. If another writer changes the key meanwhile, `change` runs again on the new value, so it should
     /// have no other effect. A value that `change` leaves as it was is not written, unless it has a field
     /// that `schema` declares as removed. The key keeps its lease.
+    ///
+    /// The updates of one key through this handle and its clones take turns, so they do not compete. If a
+    /// turn lasts 250 ms, those that wait go ahead.
     ///
     /// ```
     /// use quorate_kv::raft::state_machine::Schema;
@@ -85,11 +91,24 @@ impl Kv {
     ) -> Result<R, Error> {
         let kv = self.with_consistency(Consistency::Linearizable);
         let key = key.as_ref();
-        update(key, schema, change, || kv.get(key), |txn| kv.txn(txn)).await
+        let _turn = self.turns.take(key, Instant::now() + CONFLICTS_MAX).await;
+        self.outwait_batched_puts(|other| other == key).await?;
+        update(key, schema, change, || kv.get(key), |txn| kv.write_or_read(key, txn)).await
+    }
+
+    /// Runs a conditional write, which reads the key if its condition fails.
+    async fn write_or_read(&self, key: &[u8], txn: Txn) -> Result<TxnResult, Error> {
+        match self.txn(txn.otherwise(Op::get(Keys::one(key)))).await {
+            // A session drops only a large reply, and only the read makes one.
+            Err(Error::Client(ClientError::ResponseLost(_))) => {
+                Ok(TxnResult { succeeded: false, revision: 0, results: Vec::new() })
+            }
+            result => result,
+        }
     }
 }
 
-/// `get` and `txn` are the calls of a store.
+/// `get` and `txn` are the calls of a store. A `txn` that fails may have read the key.
 pub(crate) async fn update<T, R, G, W>(
     key: &[u8],
     schema: Schema,
@@ -103,15 +122,24 @@ where
     W: Future<Output = Result<TxnResult, Error>>,
 {
     let mut conflicts = Conflicts::new();
+    let mut entry = get().await?;
+    let mut has_lost = false;
     loop {
-        let entry = get().await?;
         let (write, result) = prepare(key, entry.as_ref(), schema, &mut change)?;
         let Some(write) = write else { return Ok(result) };
-        let attempt = txn(write).await?;
+        let mut attempt = txn(write).await?;
         if attempt.succeeded {
             return Ok(result);
         }
-        conflicts.pause(key, attempt.revision).await?;
+        entry = match attempt.results.pop() {
+            Some(mut read) if !has_lost => read.entries.pop(),
+            // Several writers compete. The value that the attempt has read is out of date after the pause.
+            _ => {
+                conflicts.pause(key, attempt.revision).await?;
+                get().await?
+            }
+        };
+        has_lost = true;
     }
 }
 
@@ -122,12 +150,12 @@ pub(super) async fn put_typed<T: Serialize + DeserializeOwned>(
     value: &T,
 ) -> Result<Revision, Error> {
     let encoded = crate::encode(value)?;
+    let _turn = kv.turns.take(key, Instant::now() + CONFLICTS_MAX).await;
     let mut conflicts = Conflicts::new();
     let mut condition = Condition::absent(key);
     let mut has_read = false;
     loop {
-        let txn = Txn::new().when(condition).then(Op::put(key, &encoded)).otherwise(Op::get(Keys::one(key)));
-        let attempt = kv.txn(txn).await?;
+        let attempt = kv.write_or_read(key, Txn::new().when(condition).then(Op::put(key, &encoded))).await?;
         if attempt.succeeded {
             return Ok(attempt.revision);
         }

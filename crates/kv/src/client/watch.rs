@@ -5,6 +5,7 @@
 //! subscription that starts where the page ends.
 
 mod history;
+mod latest;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -21,6 +22,7 @@ use quorate_raft::session::ReadToken;
 use tokio::time::timeout;
 
 use self::history::{Fetched, Read, Reading, started};
+use self::latest::Latest;
 use crate::types::message::{Event, Query, Reply, StoreEvent, unexpected};
 use crate::{Change, Error, Keys, Kv, Revision};
 
@@ -34,7 +36,8 @@ use crate::{Change, Error, Keys, Kv, Revision};
 pub struct Watch {
     kv: Kv,
     keys: Keys,
-    has_previous: bool,
+    /// It is set if the changes get their previous entries.
+    latest: Option<Latest>,
     /// The first revision that has not been received whole, and the first key that is missing from it.
     from: (Revision, Bytes),
     received: VecDeque<Change>,
@@ -72,7 +75,7 @@ impl Watch {
         Self {
             kv,
             keys,
-            has_previous: false,
+            latest: None,
             from,
             received,
             feed: None,
@@ -85,10 +88,11 @@ impl Watch {
 
     /// Fills in [`Change::previous`]. Call it before the first [`next`](Self::next).
     ///
-    /// The changes then come from the history, which must still have them. That costs a read for each batch.
+    /// The watch then remembers up to 1 MiB of the entries that it has seen. If a change replaces any other
+    /// entry, the watch reads the history, which must still have that change.
     #[doc(alias = "prev_kv")]
     pub fn with_previous(mut self) -> Self {
-        self.has_previous = true;
+        self.latest = Some(Latest::default());
         if self.reading.is_some() {
             self.read_history();
         }
@@ -245,14 +249,19 @@ impl Watch {
             let revision = match event {
                 Event::Progress(revision) => revision,
                 Event::Change(change) if change.revision < from => continue,
-                // The feed has no previous entries, so its event only says where to read the history.
-                Event::Change(change) if self.has_previous => {
-                    self.from.0 = change.revision;
-                    self.read_history();
-                    break;
-                }
-                Event::Change(change) => {
+                Event::Change(mut change) => {
                     let revision = change.revision;
+                    if let Some(latest) = &mut self.latest {
+                        // The feed has no previous entries, so the event may only say where to read the
+                        // history.
+                        if !latest.complete(&mut change) {
+                            let is_begun = self.received.back().is_some_and(|last| last.revision == revision);
+                            self.from = (revision, if is_begun { change.key } else { Bytes::new() });
+                            self.read_history();
+                            break;
+                        }
+                        latest.note(&change);
+                    }
                     self.received.push_back(change);
                     revision
                 }
@@ -268,6 +277,9 @@ impl Watch {
             Err(Error::Compacted { .. }) if self.is_probing => {
                 self.received.retain(|change| change.revision < self.from.0);
                 self.from.1 = Bytes::new();
+                if let Some(latest) = &mut self.latest {
+                    *latest = Latest::default();
+                }
                 self.reading = None;
                 self.is_probing = false;
                 return Ok(());
@@ -280,6 +292,9 @@ impl Watch {
         };
         self.read_token = read_token;
         self.from = page.end().max(self.from.clone());
+        if let Some(latest) = &mut self.latest {
+            page.changes.iter().for_each(|change| latest.note(change));
+        }
         self.received.extend(page.changes);
         if page.next.is_none() {
             self.reading = None;
@@ -300,7 +315,7 @@ impl Watch {
             keys: self.keys.clone(),
             from: self.from.clone(),
             read_token: self.read_token,
-            has_previous: self.has_previous,
+            has_previous: self.latest.is_some(),
             needs_feed: self.feed.is_none(),
         };
         self.reading = Some(read.start());

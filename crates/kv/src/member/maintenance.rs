@@ -1,6 +1,5 @@
 //! Drops old history, reclaims disk space, and moves the revision forward after a restore.
 
-use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use quorate_raft::{Handle, Node};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use crate::store::compat::LocalSamples;
 use crate::store::{SAMPLES_PER_AGE, VERSION_1, VERSION_2};
 use crate::types::message::{Command, Reply, StoreCommand, StoreReply};
 use crate::{Revision, Store};
@@ -33,14 +33,12 @@ impl Maintenance {
     pub(super) async fn expire_history(&self, age: Duration) {
         let started = Instant::now();
         let interval = (age / SAMPLES_PER_AGE).min(SAMPLE_INTERVAL_MAX);
-        let mut samples = VecDeque::new();
+        let mut samples = LocalSamples::default();
         loop {
             // The first pauses are short, so that a member that restarts often still takes samples.
             sleep(interval.min(started.elapsed()).max(SAMPLE_INTERVAL_MIN)).await;
             let Ok(usage) = self.node.local(Store::usage).await else { continue };
-            samples.push_back((Instant::now(), usage.revision));
-            let expired = samples.partition_point(|(at, _)| at.elapsed() >= age);
-            let before = samples.drain(..expired).next_back().map_or(0, |(_, revision)| revision);
+            let before = samples.sample(usage.revision, age);
             if self.node.status().role != RoleKind::Leader || usage.oldest_revision >= usage.revision {
                 continue;
             }

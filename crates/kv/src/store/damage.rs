@@ -1,4 +1,4 @@
-//! Remembers corruption, which a query or a snapshot cannot report to the node.
+//! Errors for corrupt data. A query or a snapshot cannot report one to the node, so [`Damage`] remembers it.
 
 use std::fmt::Display;
 use std::io;
@@ -37,3 +37,9 @@ impl Damage {
         }
     }
 }
+
+pub(super) fn invalid(problem: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, problem.to_string())
+}
+
+pub(super) const WRONG_DIGEST: &str = "the rows do not match their digest, so some are missing or outdated";

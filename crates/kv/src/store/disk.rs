@@ -1,12 +1,11 @@
 //! The tables on disk: opening, writing in the background, and replacing the file.
 
-mod blocks;
-mod compat;
+pub(super) mod blocks;
 mod files;
 mod latency;
 mod layout;
 pub(crate) mod offline;
-mod overlay;
+pub(super) mod overlay;
 mod row_block;
 mod stored;
 mod table;
@@ -23,18 +22,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_driver::parallel::pipeline;
 use quorate_raft::state_machine::{Checkpoint, Flush};
 
-use self::compat::Format1;
 use self::files::{Files, Format, Locked};
 use self::layout::{Cursor, Redb};
 use self::overlay::Overlay;
 use self::writer::{Write, Writer, Written};
 use super::buffer::Buffer;
-use super::damage::Damage;
+use super::compat::format_1::Format1;
+use super::damage::{Damage, WRONG_DIGEST};
 use super::pacing::BUFFER_BYTES_MAX;
 use super::rows::END;
-use super::tables::{Database, Layer, Rows, View, WRONG_DIGEST};
+use super::tables::{Database, Layer};
+use super::view::{Rows, View};
 
 /// Each write is durable, and runs on a thread of its own, so that applies do not wait for the disk.
 ///
@@ -123,6 +124,12 @@ impl Disk {
 
     fn create(&self) -> io::Result<Redb> {
         Redb::open(self.files.create_partial()?, self.cache_bytes, &Damage::of(&self.files.path))
+    }
+
+    /// Takes the result of using the old file before a restore. Damage is no obstacle while the file can be
+    /// kept under another name.
+    fn check_replaceable(&self, used: io::Result<()>) -> io::Result<()> {
+        if self.damage.check().is_ok() { used } else { self.files.name_for_damaged().map(drop) }
     }
 
     /// Completes a new file, and only then gives it the store's name.
@@ -252,15 +259,24 @@ impl Database for Disk {
 
     fn replace(&mut self, rows: Rows<'_>) -> io::Result<u64> {
         self.restored = None;
-        // A damaged file is kept and counted, even if a restart has forgotten its damage.
-        let verified = self.finish_writes().and_then(|()| self.current()?.verify());
-        if self.damage.check().is_ok() {
-            verified?;
-        } else {
-            self.files.name_for_damaged()?;
-        }
+        let finished = self.finish_writes();
+        self.check_replaceable(finished)?;
         let new = self.create()?;
-        let digest = new.fill(rows)?;
+        // A damaged file is kept and counted, even if a restart has forgotten its damage. So another thread
+        // verifies the old file while the new one fills.
+        let mut verified = Ok(());
+        let verify = |(): ()| {
+            verified = self.current().and_then(|old| old.verify());
+            true
+        };
+        let digest = pipeline(
+            |start_verifying| {
+                start_verifying(());
+                new.fill(rows)
+            },
+            verify,
+        )?;
+        self.check_replaceable(verified)?;
         self.restored = Some(new);
         Ok(digest)
     }
@@ -319,10 +335,7 @@ impl View for Unopened {
 /// A flush for Raft can queue behind the write of a full buffer.
 const WRITES_MAX: usize = 2;
 const UNOPENED: &str = "the file does not open";
-const FOREIGN: &str = "the file belongs to another program, or to a newer release of quorate-kv";
 /// Several threads fill the cache, and an allocator keeps what each has freed for that thread. With glibc,
 /// the cache was measured to hold about three times its size. The operating system caches the same pages, so
 /// a miss costs microseconds.
 const CACHE_SHARE: usize = 8;
-/// The cache for reading a file once, in order.
-const SCAN_CACHE_BYTES: usize = 4 << 20;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::row_key::RowKey;
 use super::rows::{self, HISTORY, OVERHEAD_BYTES, Record, key_row, numbered_row};
-use super::tables::View;
+use super::view::View;
 use crate::types::wire::{self, Reader, SliceReader, Wire, wire_struct};
 use crate::{Keys, Revision};
 

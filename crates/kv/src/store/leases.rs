@@ -7,13 +7,13 @@ use bytes::Bytes;
 use quorate_raft::ApplyContext;
 
 use super::rows::{self, ATTACHED, LEASES, LeaseRecord, OVERHEAD_BYTES, Record, RecordHead, numbered_row};
-use super::state::State;
-use super::tables::{Rows, View};
+use super::state::{State, reply_to_each};
+use super::view::{Rows, View};
 use crate::LeaseId;
 use crate::types::error::{Refusal, Size};
 use crate::types::lease_info::LeaseInfo;
-use crate::types::message::Reply;
-use crate::types::wire;
+use crate::types::message::{BATCH_CALLS_MAX, Reply};
+use crate::types::wire::{self, Packed};
 
 /// When the next lease ends, unless it is renewed.
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +53,10 @@ impl State {
         self.set_lease(id, Some(&lease))?;
         self.tables.keep();
         Ok(Reply::Lease { id, remaining: lease.ttl })
+    }
+
+    pub(super) fn renew_each(&mut self, leases: Packed) -> Result<Packed, Refusal> {
+        reply_to_each(leases.values().take(BATCH_CALLS_MAX), |id| self.renew(id))
     }
 
     pub(super) fn inspect(&self, id: LeaseId) -> Result<Reply, Refusal> {
@@ -143,7 +147,7 @@ impl State {
         let Some(id) = record.lease else { return Ok(()) };
         let lease = self.get::<LeaseRecord>(&numbered_row(LEASES, id, &[]))?;
         let mut lease = lease.ok_or_else(|| self.tables.report("a key's lease is missing"))?;
-        lease.bytes -= record.cost;
+        lease.bytes -= record.cost(key);
         self.set_lease(id, Some(&lease))?;
         let row = numbered_row(ATTACHED, id, key);
         let hash = rows::hash(&row, &[]);

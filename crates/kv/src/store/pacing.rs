@@ -3,9 +3,10 @@
 /// The size of the buffer for a store with `data_bytes` of keys and values.
 ///
 /// Each flush rewrites most leaves of the tree of keys, so a store writes less in all with a large buffer.
-/// A buffer beyond the size of the data would cost memory and save little.
+/// Raft asks for a flush once its log has the size of the data. The buffer must be larger to last that long,
+/// because it also holds the history of those writes.
 pub(super) fn buffer_size(data_bytes: u64) -> usize {
-    data_bytes.clamp(BUFFER_BYTES_MIN as u64, BUFFER_BYTES_MAX as u64) as usize
+    data_bytes.saturating_mul(4).clamp(BUFFER_BYTES_MIN as u64, BUFFER_BYTES_MAX as u64) as usize
 }
 
 /// How much a buffer of `size` may hold once the flush in progress has written `written` bytes.
@@ -35,7 +36,8 @@ mod tests {
     use super::*;
     use crate::store::buffer::Buffer;
     use crate::store::rows::key_row;
-    use crate::store::tables::{Database, Layer, Rows, Tables, View};
+    use crate::store::tables::{Database, Layer, Tables};
+    use crate::store::view::{Rows, View};
 
     /// A flush writes five times the buffer, and only while a commit waits for it.
     struct SlowDisk {

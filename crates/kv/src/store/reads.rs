@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::history::{self, HistoryRow};
 use super::rows::{self, HISTORY, Record, key_row, numbered_row};
 use super::state::State;
-use super::tables::{Rows, View};
+use super::view::{Rows, View};
 use crate::types::error::Refusal;
 use crate::types::message::{BATCH_BYTES_MAX, BATCH_CALLS_MAX, HistoryPage, Query, Reply, ScanPage};
 use crate::types::wire::Packed;
@@ -18,11 +18,14 @@ impl State {
             Query::Batch(keys) => self.get_each(keys).map(Reply::Batch),
             Query::Range { keys, revision, limit } => {
                 let ScanPage { current, entries, next } =
-                    self.scan(&keys, revision, limit, true, Revision::MAX)?;
+                    self.scan(&keys, revision, limit, true, Revision::MAX, PageSize::Small)?;
                 Ok(Reply::Range { revision: revision.unwrap_or(current), entries, next })
             }
             Query::Scan { keys, revision, limit, has_values, put_by } => {
-                self.scan(&keys, revision, limit, has_values, put_by).map(Reply::Scan)
+                self.scan(&keys, revision, limit, has_values, put_by, PageSize::Small).map(Reply::Scan)
+            }
+            Query::LargeScan { keys, revision, limit, has_values, put_by } => {
+                self.scan(&keys, revision, limit, has_values, put_by, PageSize::Large).map(Reply::Scan)
             }
             Query::History { keys, from } => {
                 let HistoryPage { current, changes, next } = self.history(&keys, from, false)?;
@@ -32,6 +35,8 @@ impl State {
             Query::Originals { keys, from, revision, has_values } => {
                 self.originals(&keys, from, revision, has_values).map(Reply::Replacements)
             }
+            Query::Count { keys, earlier } => self.count(&keys, earlier).map(Reply::Count),
+            Query::Txn(txn) => self.transact_read_only(txn).map(Reply::Txn),
             Query::Leases(first) => self.list_leases(first),
             Query::Clock => Ok(Reply::Clock(self.now)),
             Query::Usage => Ok(Reply::Usage(self.visible_usage())),
@@ -48,7 +53,7 @@ impl State {
         });
         let mut replies = Vec::with_capacity(BATCH_BYTES_MAX);
         for key in keys.values().take(BATCH_CALLS_MAX) {
-            if replies.len() >= 2 * BATCH_BYTES_MAX {
+            if replies.len() as u64 >= BYTES_MAX {
                 break;
             }
             Packed::push(&Reply::Entry(self.entry(&key)?), &mut replies);
@@ -56,7 +61,8 @@ impl State {
         Ok(Packed(replies.into()))
     }
 
-    /// One page of the entries at `revision`, without those that were put after `put_by`.
+    /// One page of the entries at `revision`, without those that were put after `put_by`. Only a page of
+    /// one entry can exceed its size.
     fn scan(
         &self,
         keys: &Keys,
@@ -64,6 +70,7 @@ impl State {
         limit: u64,
         has_values: bool,
         put_by: Revision,
+        size: PageSize,
     ) -> Result<ScanPage, Refusal> {
         let current = self.usage.revision;
         let revision = revision.unwrap_or(current);
@@ -73,10 +80,19 @@ impl State {
         }
         let mut budget = PageBudget::default();
         let mut entries = Vec::new();
-        let mut records = self.tombstones.records(&self.tables, keys, revision)?;
+        let mut records = if has_values {
+            self.tombstones.records(&self.tables, keys, revision)?
+        } else {
+            self.tombstones.records_without_values(&self.tables, keys, revision)?
+        };
         while let Some((row, mut record)) = records.next()? {
             let key = Bytes::copy_from_slice(&row[1..]);
-            if budget.is_full() || entries.len() as u64 >= limit.max(1) {
+            let (bytes_max, passed_bytes) = match size {
+                PageSize::Small => (BYTES_MAX, records.omitted_bytes),
+                PageSize::Large => (LARGE_SCAN_BYTES_MAX, records.discarded_bytes),
+            };
+            let passed = budget.rows + passed_bytes / 1024;
+            if passed >= ROWS_MAX || entries.len() as u64 >= limit.max(1) {
                 return Ok(ScanPage { current, entries, next: Some(key) });
             }
             // Each change holds the record that it replaced.
@@ -91,6 +107,9 @@ impl State {
                 record = Record::default();
             }
             budget.count(record.cost(&key));
+            if budget.bytes > bytes_max && !entries.is_empty() {
+                return Ok(ScanPage { current, entries, next: Some(key) });
+            }
             entries.extend(record.entry(key));
         }
         Ok(ScanPage { current, entries, next: None })
@@ -195,10 +214,19 @@ impl State {
         Ok(HistoryPage { current, changes, next: None })
     }
 
-    fn check_retained(&self, requested: Revision) -> Result<(), Refusal> {
+    pub(super) fn check_retained(&self, requested: Revision) -> Result<(), Refusal> {
         let oldest = self.visible_usage().oldest_revision;
         if requested < oldest { Err(Refusal::Compacted { requested, oldest }) } else { Ok(()) }
     }
+}
+
+#[derive(Clone, Copy)]
+enum PageSize {
+    /// A page without values also ends at about 4 MiB of the values that it leaves out, because
+    /// `delete_in_parts` deletes its keys in one revision.
+    Small,
+    /// Of the values that a page leaves out, only those count that it had to read.
+    Large,
 }
 
 /// Limits a query's answer, and its time away from the applies.
@@ -224,6 +252,8 @@ const ROWS_MAX: usize = 4096;
 /// The most keys and changes that a watch looks up before it scans the history instead.
 const LOOKUPS_MAX: u64 = 1024;
 const BYTES_MAX: u64 = 256 << 10;
+/// A page of a scan never exceeds it, and so fits the smallest message limit of a transport.
+const LARGE_SCAN_BYTES_MAX: u64 = 768 << 10;
 /// A scan follows all writes to the store with `originals`, so one query must pass many rows.
 const SKIPPED_MAX: usize = 16 << 10;
 
@@ -239,6 +269,19 @@ mod tests {
 
     fn run(store: &mut Store, op: Op) {
         store.apply(vec![StoreCommand(Command::Txn(Txn::new().then(op)))]);
+    }
+
+    #[test]
+    fn a_small_page_of_keys_lists_no_more_than_one_revision_can_delete() {
+        let mut store = Store::in_memory();
+        for key in 0..10_u8 {
+            run(&mut store, Op::put([key], vec![0; 512 << 10]));
+        }
+        let state = &store.machine.state;
+        for (size, expected) in [(PageSize::Small, 7), (PageSize::Large, 10)] {
+            let page = state.scan(&Keys::all(), None, u64::MAX, false, Revision::MAX, size).unwrap();
+            assert_eq!(page.entries.len(), expected);
+        }
     }
 
     #[test]

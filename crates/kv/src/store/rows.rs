@@ -8,8 +8,8 @@ use bytes::Bytes;
 use quorate_core::wire::Error;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::damage::invalid;
 use super::row_key::RowKey;
-use super::tables::invalid;
 use crate::types::wire::{self, Reader, SliceReader, Wire, wire_struct};
 use crate::{Change, Entry, Keys, LeaseId, Revision, Usage};
 
@@ -18,8 +18,11 @@ pub(super) const ATTACHED: u8 = b'a';
 /// An empty row, which application version 2 adds. A file that has it keeps its values in a value log. It
 /// precedes the keys, so that a restore knows the format before it stores them.
 pub(super) const VALUE_LOG: &[u8] = b"f";
-/// The lengths of the records that go to a file's value log. A shorter record is not worth a second lookup.
-/// redb gives a longer record a leaf of its own, which other puts do not rewrite.
+/// An empty row, which application version 3 adds. A file that has it keeps a [`RecordHead`] with each new
+/// pointer to its value log. It also precedes the keys.
+pub(super) const HEADS: &[u8] = b"g";
+/// The lengths of the records that share the blocks of a file's value log. A shorter record is not worth a
+/// second lookup. redb gives a longer record a leaf of its own, which other puts do not rewrite.
 pub(super) const SEPARATED_BYTES: RangeInclusive<usize> = 128..=4000;
 /// A revision and a key, to a [`HistoryRecord`](super::history::HistoryRecord).
 pub(super) const HISTORY: u8 = b'h';
@@ -73,29 +76,100 @@ impl Record {
 
 /// A [`Record`] without its value. Decoding it needs no share of the row's buffer, and the first share
 /// allocates.
-#[derive(Default)]
+#[derive(Clone, Copy, Default, PartialEq, Debug)]
 pub(super) struct RecordHead {
+    pub(super) mod_revision: Revision,
     pub(super) create_revision: Revision,
     pub(super) version: u64,
     pub(super) lease: Option<LeaseId>,
-    /// As [`Record::cost`].
-    pub(super) cost: u64,
+    pub(super) value_bytes: u64,
 }
 
 impl RecordHead {
-    pub(super) fn decode(key: &[u8], stored: &[u8]) -> io::Result<Self> {
+    /// Decodes the head of a whole record.
+    pub(super) fn decode(stored: &[u8]) -> io::Result<Self> {
         let read = |reader: &mut SliceReader<'_>| {
-            let _mod_revision = reader.varint()?;
-            let create_revision = reader.varint()?;
+            let head = Self::read(reader)?;
+            reader.bytes(usize::try_from(head.value_bytes).map_err(|_| Error::Short)?)?;
+            Ok(head)
+        };
+        wire::decode_with(stored, read).map_err(undecodable)
+    }
+
+    /// Reads the fields of a record, up to and including the length of its value.
+    pub(super) fn read(reader: &mut SliceReader<'_>) -> Result<Self, Error> {
+        Ok(Self {
+            mod_revision: reader.varint()?,
+            create_revision: reader.varint()?,
+            version: reader.varint()?,
+            lease: reader.optional(SliceReader::varint)?.map(LeaseId::from),
+            value_bytes: reader.varint()?,
+        })
+    }
+
+    #[cfg(feature = "redb")]
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        self.mod_revision.write(out);
+        self.create_revision.write(out);
+        self.version.write(out);
+        self.lease.write(out);
+        self.value_bytes.write(out);
+    }
+
+    /// As [`Record::cost`].
+    pub(super) fn cost(&self, key: &[u8]) -> u64 {
+        if self.version > 0 { cost(key, &[]) + self.value_bytes } else { 0 }
+    }
+
+    pub(super) fn with_empty_value(self) -> Record {
+        let Self { mod_revision, create_revision, version, lease, .. } = self;
+        Record { mod_revision, create_revision, version, lease, value: Bytes::new() }
+    }
+}
+
+/// What a scan without values gets for a key's row.
+pub(super) struct ScannedHead {
+    pub(super) head: RecordHead,
+    /// How much of the record had to be read from a file.
+    pub(super) read_bytes: usize,
+}
+
+impl ScannedHead {
+    /// For a record in memory.
+    pub(super) fn of(stored: &[u8]) -> io::Result<Self> {
+        Ok(Self { head: RecordHead::decode(stored)?, read_bytes: 0 })
+    }
+}
+
+/// What a count needs to know of a key's row.
+pub(super) struct Presence {
+    /// The revision that deleted the key, or `None` if the key exists.
+    pub(super) deleted: Option<Revision>,
+    /// How much of the record had to be read from a file.
+    pub(super) read_bytes: usize,
+}
+
+impl Presence {
+    pub(super) const EXISTS: Self = Self { deleted: None, read_bytes: 0 };
+
+    /// It does not look into a record that is too long for a deletion.
+    pub(super) fn of(stored: &[u8]) -> io::Result<Self> {
+        if stored.len() > DELETION_BYTES_MAX {
+            return Ok(Self::EXISTS);
+        }
+        let read = |reader: &mut SliceReader<'_>| {
+            let mod_revision = reader.varint()?;
+            let _create_revision = reader.varint()?;
             let version = reader.varint()?;
-            let lease = reader.optional(SliceReader::varint)?.map(LeaseId::from);
-            let length = usize::try_from(reader.varint()?).map_err(|_| Error::Short)?;
-            let cost = cost(key, reader.bytes(length)?);
-            Ok(if version > 0 { Self { create_revision, version, lease, cost } } else { Self::default() })
+            reader.rest();
+            Ok(Self { deleted: (version == 0).then_some(mod_revision), read_bytes: 0 })
         };
         wire::decode_with(stored, read).map_err(undecodable)
     }
 }
+
+/// The encoding's version, the longest revision, and four fields of zero.
+const DELETION_BYTES_MAX: usize = 1 + 10 + 4;
 
 /// The store's counters and limits.
 pub(super) struct Meta {
@@ -196,10 +270,16 @@ mod tests {
             let lease = lease.map(LeaseId::from);
             let record = Record { mod_revision, create_revision, version, lease, value: value.into() };
             let stored = wire::encode(&record);
-            let head = RecordHead::decode(b"key", &stored).unwrap();
-            let expected = (create_revision, version, lease, record.cost(b"key"));
-            prop_assert_eq!((head.create_revision, head.version, head.lease, head.cost), expected);
-            prop_assert!(RecordHead::decode(b"key", &stored[..stored.len().saturating_sub(cut)]).is_err());
+            let head = RecordHead::decode(&stored).unwrap();
+            let emptied = Record { value: Bytes::new(), ..record.clone() };
+            prop_assert_eq!(wire::encode(&head.with_empty_value()), wire::encode(&emptied));
+            prop_assert_eq!(head.cost(b"key"), record.cost(b"key"));
+            prop_assert!(RecordHead::decode(&stored[..stored.len().saturating_sub(cut)]).is_err());
+
+            prop_assert_eq!(Presence::of(&stored).unwrap().deleted, None);
+            let deletion = wire::encode(&Record { mod_revision, ..Record::default() });
+            prop_assert_eq!(Presence::of(&deletion).unwrap().deleted, Some(mod_revision));
+            let _ = Presence::of(&stored[..cut.min(stored.len())]);
 
             let whole = wire::encode(&HistoryRecord::new(cut, &record, Some(record.clone())));
             prop_assert_eq!(&HistoryRecord::new(cut, &record, None).encode_replacing(Some(&stored)), &whole);

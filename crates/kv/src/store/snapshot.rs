@@ -5,10 +5,11 @@ use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 
+use super::damage::{WRONG_DIGEST, invalid};
 use super::history::{self, HistoryRecord, HistoryRow};
 use super::row_key::RowKey;
 use super::rows::{self, END, HISTORY, KEYS, META, Meta, Record, numbered_row};
-use super::tables::{Rows, View, WRONG_DIGEST, invalid};
+use super::view::{Rows, View};
 use crate::Revision;
 use crate::types::wire;
 

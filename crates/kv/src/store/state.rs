@@ -13,11 +13,12 @@ use super::rows::{
     self, ADVANCED, Advance, HISTORY, LEASES, LeaseRecord, META, Meta, Record, RecordHead, key_row,
     numbered_row,
 };
-use super::tables::{Tables, View};
+use super::tables::Tables;
 use super::tombstones::{Span, Tombstones};
+use super::view::View;
 use crate::types::error::{Refusal, Size};
 use crate::types::message::{BATCH_CALLS_MAX, Reply};
-use crate::types::txn::{Kind, OpResult, TxnResult};
+use crate::types::txn::{Kind, OpResult, ReadOnlyTxn, TxnResult};
 use crate::types::wire::{self, Packed, Wire};
 use crate::{Condition, Entry, Keys, LeaseId, Limits, Op, Revision, Txn, Usage};
 
@@ -132,17 +133,36 @@ impl State {
     }
 
     pub(super) fn transact(&mut self, txn: Txn) -> Result<TxnResult, Refusal> {
-        txn.check()?;
-        let mut succeeded = true;
-        for condition in &txn.conditions {
-            if !self.holds(condition)? {
-                succeeded = false;
-                break;
-            }
-        }
-        let branch = if succeeded { txn.then } else { txn.otherwise };
+        let (succeeded, branch) = self.choose_branch(txn)?;
         let results = self.atomically(|state| state.run_branch(branch))?;
         Ok(TxnResult { succeeded, revision: self.usage.revision, results })
+    }
+
+    pub(super) fn transact_read_only(&self, ReadOnlyTxn(txn): ReadOnlyTxn) -> Result<TxnResult, Refusal> {
+        let (succeeded, branch) = self.choose_branch(txn)?;
+        let mut read_bytes = 0;
+        let mut results = Vec::with_capacity(branch.len());
+        for op in branch {
+            let Kind::Get(keys) = op.kind else { unreachable!("the transaction only reads") };
+            results.push(self.run_get(&keys, &mut read_bytes)?);
+        }
+        Ok(TxnResult { succeeded, revision: self.usage.revision, results })
+    }
+
+    /// Returns whether all conditions hold, and the operations to run.
+    fn choose_branch(&self, txn: Txn) -> Result<(bool, Vec<Op>), Refusal> {
+        txn.check()?;
+        for condition in &txn.conditions {
+            if !self.holds(condition)? {
+                return Ok((false, txn.otherwise));
+            }
+        }
+        Ok((true, txn.then))
+    }
+
+    fn run_get(&self, keys: &Keys, read_bytes: &mut u64) -> Result<OpResult, Refusal> {
+        let entries = self.entries(keys, Size::Reads, read_bytes)?;
+        Ok(OpResult { count: entries.len() as u64, entries })
     }
 
     /// Runs the operations in order. The caller undoes them after an error.
@@ -152,10 +172,7 @@ impl State {
         let mut results = Vec::with_capacity(branch.len());
         for op in branch {
             let result = match op.kind {
-                Kind::Get(keys) => {
-                    let entries = self.entries(&keys, Size::Reads, &mut read_bytes)?;
-                    OpResult { count: entries.len() as u64, entries }
-                }
+                Kind::Get(keys) => self.run_get(&keys, &mut read_bytes)?,
                 Kind::Put { key, value, lease } => {
                     self.write(&key, Some((value, lease)))?;
                     OpResult { entries: Vec::new(), count: 1 }
@@ -182,18 +199,17 @@ impl State {
     ///
     /// It stops before a transaction that no client puts in a batch, which keeps the replies small.
     pub(super) fn transact_each(&mut self, txns: Packed) -> Result<Packed, Refusal> {
-        let mut replies = Scratch::default();
-        for txn in txns.values().take(BATCH_CALLS_MAX).take_while(Txn::is_small_put) {
-            match self.transact(txn) {
-                Err(failure @ Refusal::Storage(_)) => return Err(failure),
-                result => Packed::push(&result.map_or_else(Reply::Refused, Reply::Txn), &mut replies),
-            }
-        }
-        Ok(Packed(replies.into_bytes()))
+        let txns = txns.values().take(BATCH_CALLS_MAX).take_while(Txn::is_small_put);
+        reply_to_each(txns, |txn| self.transact(txn).map(Reply::Txn))
     }
 
     fn holds(&self, condition: &Condition) -> io::Result<bool> {
-        let entry = self.entry(&condition.key)?;
+        let key = &condition.key;
+        let entry = if condition.compares_value() {
+            self.entry(key)?
+        } else {
+            self.tables.head(&key_row(key))?.and_then(|head| head.with_empty_value().entry(key.clone()))
+        };
         let is_restored =
             entry.as_ref().and_then(|entry| entry.lease).is_some_and(|lease| self.advanced.follows(lease));
         Ok(condition.holds(entry.as_ref(), is_restored))
@@ -226,7 +242,7 @@ impl State {
         let revision = self.usage.revision + 1;
         let row = key_row(key);
         let (old, new, change, replaced, record) = self.tables.update(row.clone(), |stored| {
-            let old = stored.map(|stored| RecordHead::decode(key, stored)).transpose()?.unwrap_or_default();
+            let old = stored.map(RecordHead::decode).transpose()?.unwrap_or_default();
             let new = match put {
                 Some((value, lease)) => {
                     let create_revision = if old.version > 0 { old.create_revision } else { revision };
@@ -248,7 +264,7 @@ impl State {
         self.attach(key, &new)?;
         let usage = &mut self.usage;
         usage.keys = usage.keys + u64::from(new.exists()) - u64::from(old.version > 0);
-        usage.bytes = usage.bytes + new.cost(key) - old.cost;
+        usage.bytes = usage.bytes + new.cost(key) - old.cost(key);
         usage.history_bytes += change.cost(&change_row);
         self.tables.append_history(change_row, replaced);
         self.changes.push(Written { row, record });
@@ -321,9 +337,10 @@ impl State {
             // A tombstone goes with the change that wrote it, unless the key has changed again.
             if change.put_bytes.is_none() {
                 let latest = key_row(key);
-                if let Some(record) = self.get::<Record>(&latest)? {
-                    if record.mod_revision == changed {
-                        deletions.push((rows::hash(&latest, &wire::encode(&record)), latest));
+                if let Some(head) = self.tables.head(&latest)? {
+                    if head.mod_revision == changed {
+                        let tombstone = wire::encode(&head.with_empty_value());
+                        deletions.push((rows::hash(&latest, &tombstone), latest));
                     }
                 }
             }
@@ -338,6 +355,21 @@ impl State {
         self.usage.oldest_revision = oldest;
         Ok(freed)
     }
+}
+
+/// Runs the calls of a batch. One call's refusal is only that call's reply.
+pub(super) fn reply_to_each<T>(
+    calls: impl Iterator<Item = T>,
+    mut run: impl FnMut(T) -> Result<Reply, Refusal>,
+) -> Result<Packed, Refusal> {
+    let mut replies = Scratch::default();
+    for call in calls {
+        match run(call) {
+            Err(failure @ Refusal::Storage(_)) => return Err(failure),
+            result => Packed::push(&result.unwrap_or_else(Reply::Refused), &mut replies),
+        }
+    }
+    Ok(Packed(replies.into_bytes()))
 }
 
 /// The most history that a write drops beyond what it has added.

@@ -10,13 +10,12 @@ use quorate_driver::parallel::run_on_threads;
 use quorate_raft::state_machine::{Checkpoint, Flush, SnapshotWriter};
 
 use super::buffer::Buffer;
-use super::damage::Damage;
+use super::damage::{Damage, WRONG_DIGEST};
 use super::pacing::{BUFFER_BYTES_MAX, admitted_bytes, buffer_size};
 use super::row_key::RowKey;
-use super::rows::{self, END, KEYS, SEPARATED_BYTES};
+use super::rows::{self, END, KEYS, Presence, RecordHead, SEPARATED_BYTES, ScannedHead};
 use super::snapshot;
-
-pub(super) type Rows<'a> = Box<dyn Iterator<Item = io::Result<(RowKey, Bytes)>> + 'a>;
+use super::view::{Rows, View};
 
 /// Durable storage behind the buffer.
 pub(super) trait Database: Send + Sync {
@@ -42,25 +41,6 @@ pub(super) trait Database: Send + Sync {
     fn diverged_backup_path(&self, index: u64) -> io::Result<std::path::PathBuf>;
     /// Rereads about `bytes` of what a cache may hide from the view. Returns true at the end of a pass.
     fn scrub(&mut self, bytes: usize) -> io::Result<bool>;
-}
-
-/// Read access to rows.
-pub(super) trait View: Send + Sync {
-    fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>>;
-    /// The rows in `start..end`.
-    fn range(&self, start: &[u8], end: &[u8]) -> io::Result<Rows<'_>>;
-    /// `None` in memory.
-    fn damage(&self) -> Option<&Damage>;
-
-    /// How many reads should overlap. It is more than one while reads wait for the disk.
-    fn read_threads(&self) -> usize {
-        1
-    }
-
-    /// The error for rows that contradict each other.
-    fn report(&self, what: &str) -> io::Error {
-        self.damage().map_or_else(|| invalid(what), |damage| damage.report(what))
-    }
 }
 
 #[derive(Default)]
@@ -107,7 +87,23 @@ impl View for Tables {
     }
 
     fn range(&self, start: &[u8], end: &[u8]) -> io::Result<Rows<'_>> {
-        merged(&self.buffer, self.view().map(Arc::as_ref), start, end)
+        merged(&self.buffer, self.view().map(Arc::as_ref), start, end, View::range, |value| Ok(value.clone()))
+    }
+
+    fn head(&self, key: &[u8]) -> io::Result<Option<RecordHead>> {
+        lookup_head(&self.buffer, self.view().map(Arc::as_ref), key)
+    }
+
+    fn heads(&self, start: &[u8], end: &[u8]) -> io::Result<Rows<'_, ScannedHead>> {
+        merged(&self.buffer, self.view().map(Arc::as_ref), start, end, View::heads, |value| {
+            ScannedHead::of(value)
+        })
+    }
+
+    fn presences(&self, start: &[u8], end: &[u8]) -> io::Result<Rows<'_, Presence>> {
+        merged(&self.buffer, self.view().map(Arc::as_ref), start, end, View::presences, |value| {
+            Presence::of(value)
+        })
     }
 
     fn damage(&self) -> Option<&Damage> {
@@ -403,7 +399,19 @@ impl View for Layer {
     }
 
     fn range(&self, start: &[u8], end: &[u8]) -> io::Result<Rows<'_>> {
-        merged(&self.changes, self.below.as_deref(), start, end)
+        merged(&self.changes, self.below.as_deref(), start, end, View::range, |value| Ok(value.clone()))
+    }
+
+    fn head(&self, key: &[u8]) -> io::Result<Option<RecordHead>> {
+        lookup_head(&self.changes, self.below.as_deref(), key)
+    }
+
+    fn heads(&self, start: &[u8], end: &[u8]) -> io::Result<Rows<'_, ScannedHead>> {
+        merged(&self.changes, self.below.as_deref(), start, end, View::heads, |value| ScannedHead::of(value))
+    }
+
+    fn presences(&self, start: &[u8], end: &[u8]) -> io::Result<Rows<'_, Presence>> {
+        merged(&self.changes, self.below.as_deref(), start, end, View::presences, |value| Presence::of(value))
     }
 
     fn damage(&self) -> Option<&Damage> {
@@ -422,18 +430,28 @@ fn lookup(buffer: &Buffer, view: Option<&dyn View>, key: &[u8]) -> io::Result<Op
     }
 }
 
+fn lookup_head(buffer: &Buffer, view: Option<&dyn View>, key: &[u8]) -> io::Result<Option<RecordHead>> {
+    match (buffer.get(key), view) {
+        (None, Some(view)) => view.head(key),
+        (buffered, _) => buffered.flatten().map(|record| RecordHead::decode(record)).transpose(),
+    }
+}
+
 /// Merges the rows of `buffer` and `view` in order. The buffer's row wins for a key that both have.
-fn merged<'a>(
+///
+/// `read` lists the view's rows, and `convert` gives a buffered value the same form.
+fn merged<'a, T: 'a>(
     buffer: &'a Buffer,
     view: Option<&'a dyn View>,
     start: &[u8],
     end: &[u8],
-) -> io::Result<Rows<'a>> {
+    read: impl FnOnce(&'a (dyn View + 'a), &[u8], &[u8]) -> io::Result<Rows<'a, T>>,
+    convert: impl Fn(&Bytes) -> io::Result<T> + 'a,
+) -> io::Result<Rows<'a, T>> {
     let end = end.max(start);
     let mut buffered = buffer.range(start, end).peekable();
-    let stored = view.map(|view| view.range(start, end)).transpose()?;
-    let is_kept =
-        |row: &io::Result<(RowKey, Bytes)>| !row.as_ref().is_ok_and(|(key, _)| buffer.has_dropped(key));
+    let stored = view.map(|view| read(view, start, end)).transpose()?;
+    let is_kept = |row: &io::Result<(RowKey, T)>| !row.as_ref().is_ok_and(|(key, _)| buffer.has_dropped(key));
     let mut stored = stored.into_iter().flatten().filter(is_kept).peekable();
     Ok(Box::new(std::iter::from_fn(move || {
         loop {
@@ -444,17 +462,12 @@ fn merged<'a>(
             };
             stored.next_if(|row| row.as_ref().is_ok_and(|(other, _)| other == key));
             if let Some(value) = value {
-                return Some(Ok((key.clone(), value.clone())));
+                return Some(convert(value).map(|value| (key.clone(), value)));
             }
         }
     })))
 }
 
-pub(super) fn invalid(problem: impl ToString) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, problem.to_string())
-}
-
-pub(super) const WRONG_DIGEST: &str = "the rows do not match their digest, so some are missing or outdated";
 /// What a change counts for in the buffer, beyond its bytes.
 const ROW_BYTES: usize = 64;
 const PAGE_BYTES: usize = 4096;

@@ -11,8 +11,8 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::row_key::RowKey;
-use super::rows::{self, Record};
-use super::tables::{Rows, View};
+use super::rows::{self, Record, ScannedHead};
+use super::view::{Rows, View};
 use crate::{Keys, Revision};
 
 /// The rows in `start..end`, of which none is a live key.
@@ -94,8 +94,25 @@ impl Tombstones {
         revision: Revision,
     ) -> io::Result<Records<'a>> {
         let (start, end) = rows::bounds(keys);
-        let rows = view.range(&start, &end)?;
-        Ok(Records { tombstones: self, view, rows, end, revision, run: None })
+        let rows = Source::Records(view.range(&start, &end)?);
+        Ok(Records { jumps: self.jumps(revision), view, rows, end, discarded_bytes: 0, omitted_bytes: 0 })
+    }
+
+    /// Like [`records`](Self::records), but each record has an empty value.
+    pub(super) fn records_without_values<'a>(
+        &'a self,
+        view: &'a dyn View,
+        keys: &Keys,
+        revision: Revision,
+    ) -> io::Result<Records<'a>> {
+        let (start, end) = rows::bounds(keys);
+        let rows = Source::Heads(view.heads(&start, &end)?);
+        Ok(Records { jumps: self.jumps(revision), view, rows, end, discarded_bytes: 0, omitted_bytes: 0 })
+    }
+
+    /// For one pass over adjacent rows, which reads `revision`.
+    pub(super) fn jumps(&self, revision: Revision) -> Jumps<'_> {
+        Jumps { tombstones: self, revision, run: None }
     }
 
     fn spans(&self) -> MutexGuard<'_, Spans> {
@@ -129,10 +146,24 @@ impl Spans {
 
 /// An iterator from [`Tombstones::records`].
 pub(super) struct Records<'a> {
-    tombstones: &'a Tombstones,
+    jumps: Jumps<'a>,
     view: &'a dyn View,
-    rows: Rows<'a>,
+    rows: Source<'a>,
     end: RowKey,
+    /// How much it has read from a file only to find the heads of records.
+    pub(super) discarded_bytes: usize,
+    /// The length of the values that it has left out, whether it has read them or not.
+    pub(super) omitted_bytes: usize,
+}
+
+enum Source<'a> {
+    Records(Rows<'a>),
+    Heads(Rows<'a, ScannedHead>),
+}
+
+/// Adds the tombstones that a scan passes to the index, and tells the scan where it may jump.
+pub(super) struct Jumps<'a> {
+    tombstones: &'a Tombstones,
     revision: Revision,
     run: Option<Run>,
 }
@@ -146,31 +177,46 @@ struct Run {
 
 impl Records<'_> {
     pub(super) fn next(&mut self) -> io::Result<Option<(RowKey, Record)>> {
-        let Some((row, value)) = self.rows.next().transpose()? else { return Ok(None) };
-        let record = rows::decode::<Record>(value)?;
-        // The deletions of an open transaction have a later revision too, so they do not enter the index.
-        if record.exists() || record.mod_revision > self.revision {
-            self.run = None;
-        } else {
-            self.pass_tombstone(&row, record.mod_revision)?;
+        let (row, record) = match &mut self.rows {
+            Source::Records(records) => {
+                let Some((row, value)) = records.next().transpose()? else { return Ok(None) };
+                (row, rows::decode::<Record>(value)?)
+            }
+            Source::Heads(heads) => {
+                let Some((row, scanned)) = heads.next().transpose()? else { return Ok(None) };
+                self.discarded_bytes += scanned.read_bytes;
+                self.omitted_bytes += scanned.head.value_bytes as usize;
+                (row, scanned.head.with_empty_value())
+            }
+        };
+        if let Some(target) = self.jumps.pass(&row, (!record.exists()).then_some(record.mod_revision)) {
+            self.rows = match self.rows {
+                Source::Records(_) => Source::Records(self.view.range(&target, &self.end)?),
+                Source::Heads(_) => Source::Heads(self.view.heads(&target, &self.end)?),
+            };
         }
         Ok(Some((row, record)))
     }
+}
 
-    fn pass_tombstone(&mut self, row: &RowKey, deleted: Revision) -> io::Result<()> {
+impl Jumps<'_> {
+    /// Notes the next row, and for a tombstone its revision. Returns a later row at which to go on, if any.
+    pub(super) fn pass(&mut self, row: &RowKey, deleted: Option<Revision>) -> Option<RowKey> {
+        // The deletions of an open transaction have a later revision too, so they do not enter the index.
+        let Some(deleted) = deleted.filter(|deleted| *deleted <= self.revision) else {
+            self.run = None;
+            return None;
+        };
         let run = self.run.get_or_insert_with(|| Run { start: row.clone(), newest: deleted, count: 0 });
         run.newest = run.newest.max(deleted);
         run.count += 1;
         if run.count % STEPS_PER_JUMP != 0 {
-            return Ok(());
+            return None;
         }
         let next = rows::successor(row);
         let passed = Span { start: run.start.clone(), end: next.clone(), newest: run.newest };
         let known = self.tombstones.spans().insert(passed);
-        if known.newest <= self.revision && known.end > next {
-            self.rows = self.view.range(&known.end, &self.end)?;
-        }
-        Ok(())
+        (known.newest <= self.revision && known.end > next).then_some(known.end)
     }
 }
 

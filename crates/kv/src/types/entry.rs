@@ -7,12 +7,9 @@ use quorate_transport::codec::{Codec, CodecError, SelfDescribing};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::types::error::Error;
 use crate::types::wire::{Reader, Wire, wire_struct};
-use crate::{Error, LeaseId};
-
-/// The store's logical clock. An empty store has revision 1, and each transaction that changes a key adds
-/// one.
-pub type Revision = u64;
+use crate::{LeaseId, Revision};
 
 /// A key with its value. Its bytes may keep a larger buffer alive, so copy those that you keep for long.
 #[derive(Clone, PartialEq, Eq, Debug)]

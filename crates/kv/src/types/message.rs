@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::types::error::{ClientError, Error, Refusal};
 use crate::types::lease_info::LeaseInfo;
-use crate::types::txn::TxnResult;
+use crate::types::txn::{ReadOnlyTxn, TxnResult};
 use crate::types::wire::{self, Packed, Reader, Wire, wire_enum, wire_struct};
 use crate::{Change, Entry, Keys, LeaseId, Limits, Revision, Txn, Usage};
 
@@ -48,13 +48,15 @@ pub(crate) enum Command {
     ExemptGrant(Duration),
     /// Notes the current revision, and asks which revision was current this long ago.
     SampleRevision(Duration),
+    /// A `Renew` of each of these leases.
+    RenewEach(Packed),
 }
 
 wire_enum!(Command {
     0 => Txn(txn), 1 => Grant(ttl), 2 => Renew(lease), 3 => Inspect(lease), 4 => Revoke(lease), 5 => SetLimits(limits),
     6 => Tick, 7 => Compact(before), 8 => Advance { recovery, keeps_leases },
     9 => ChangeLimits { bytes_max, history_bytes_max }, 10 => Batch(txns), 11 => ExemptTxn(txn), 12 => ExemptGrant(ttl),
-    13 => SampleRevision(age),
+    13 => SampleRevision(age), 14 => RenewEach(leases),
 });
 
 #[derive(Clone, PartialEq, Debug)]
@@ -99,13 +101,42 @@ pub(crate) enum Query {
     Leases(LeaseId),
     /// The replicated clock at the last command.
     Clock,
+    /// The next step of a count. A server of the previous release does not decode it.
+    Count {
+        keys: Keys,
+        earlier: Option<Tally>,
+    },
+    /// Nor does it decode this.
+    Txn(ReadOnlyTxn),
+    /// `Scan`, with a larger page. A server of the previous release does not decode it.
+    LargeScan {
+        keys: Keys,
+        revision: Option<Revision>,
+        limit: u64,
+        has_values: bool,
+        put_by: Revision,
+    },
 }
 
 wire_enum!(Query {
     0 => Get(key), 1 => Range { keys, revision, limit }, 2 => History { keys, from }, 3 => Usage,
     4 => Scan { keys, revision, limit, has_values, put_by }, 5 => Replacements { keys, from },
     6 => Originals { keys, from, revision, has_values }, 7 => Batch(keys), 8 => Leases(first), 9 => Clock,
+    10 => Count { keys, earlier }, 11 => Txn(txn),
+    12 => LargeScan { keys, revision, limit, has_values, put_by },
 });
+
+/// How far a count has come.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Tally {
+    pub(crate) count: u64,
+    /// The first key that it has not reached, or `None` at the end.
+    pub(crate) uncounted: Option<Bytes>,
+    /// The revision and the key of the first change that `count` does not reflect.
+    pub(crate) from: (Revision, Bytes),
+}
+
+wire_struct!(Tally { count, uncounted, from });
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct ScanPage {
@@ -116,7 +147,19 @@ pub(crate) struct ScanPage {
     pub(crate) next: Option<Bytes>,
 }
 
-wire_struct!(ScanPage { current, entries, next });
+impl Wire for ScanPage {
+    fn write(&self, out: &mut Vec<u8>) {
+        // A buffer that grows step by step would copy the page again.
+        out.reserve(self.entries.iter().map(|entry| entry.key.len() + entry.value.len() + 32).sum());
+        self.current.write(out);
+        self.entries.write(out);
+        self.next.write(out);
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self, quorate_core::wire::Error> {
+        Ok(Self { current: Wire::read(reader)?, entries: Wire::read(reader)?, next: Wire::read(reader)? })
+    }
+}
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct HistoryPage {
@@ -183,6 +226,7 @@ pub(crate) enum Reply {
     },
     Clock(Duration),
     Revision(Revision),
+    Count(Tally),
 }
 
 wire_enum!(Reply {
@@ -200,6 +244,7 @@ wire_enum!(Reply {
     11 => Leases { leases, next },
     12 => Clock(time),
     13 => Revision(revision),
+    14 => Count(tally),
 });
 
 #[derive(Clone, PartialEq, Debug)]
@@ -272,18 +317,25 @@ opaque! {
     StoreEvent(Event),
 }
 
-/// The encoding of a transaction that puts one key without a lease, made without copying the key and the
-/// value twice.
+/// The encoding of the command that puts one key without a lease, made without copying the key and the value
+/// twice.
 pub(crate) fn encode_put(key: &[u8], value: &[u8]) -> Bytes {
     let write = |out: &mut Vec<u8>| {
-        // `Command::Txn`, no condition, one operation, and `Kind::Put`.
-        out.extend_from_slice(&[0, 0, 1, 1]);
-        wire::write_bytes(key, out);
-        wire::write_bytes(value, out);
-        // No lease, and no operation in the other branch.
-        out.extend_from_slice(&[0, 0]);
+        // `Command::Txn`.
+        out.push(0);
+        write_put(key, value, out);
     };
     wire::encode_with(write).into_bytes()
+}
+
+/// Writes the transaction of that command.
+pub(crate) fn write_put(key: &[u8], value: &[u8], out: &mut Vec<u8>) {
+    // No condition, one operation, and `Kind::Put`.
+    out.extend_from_slice(&[0, 1, 1]);
+    wire::write_bytes(key, out);
+    wire::write_bytes(value, out);
+    // No lease, and no operation in the other branch.
+    out.extend_from_slice(&[0, 0]);
 }
 
 pub(crate) fn accepted(StoreReply(reply): StoreReply) -> Result<Reply, Error> {
@@ -299,7 +351,7 @@ pub(crate) fn unexpected(reply: &Reply) -> Error {
 /// The replies to this many puts fit the 512 bytes that a session never drops. Replicas replay their logs
 /// with it, so it cannot change.
 pub(crate) const BATCH_CALLS_MAX: usize = 32;
-/// Of the requests. The replies to gets end soon after twice as many.
+/// Of the requests.
 pub(crate) const BATCH_BYTES_MAX: usize = 16 << 10;
 
 #[cfg(test)]
@@ -337,7 +389,7 @@ mod tests {
         }
 
         #[test]
-        fn arbitrary_bytes_do_not_panic(rest in proptest::collection::vec(prop_oneof![0..14u8, any::<u8>()], 0..40)) {
+        fn arbitrary_bytes_do_not_panic(rest in proptest::collection::vec(prop_oneof![0..16u8, any::<u8>()], 0..40)) {
             let bytes = Bytes::from([&[1][..], &rest].concat());
             let _ = (wire::decode::<Command>(bytes.clone()), wire::decode::<Query>(bytes.clone()));
             prop_assert!(Packed(bytes.clone()).items().map(|item| 1 + item.len()).sum::<usize>() <= bytes.len());
@@ -373,6 +425,15 @@ mod tests {
         frozen(Event::Change(change(None)), b"\x01\0\0\x01k\x04");
         frozen(Event::Progress(300), b"\x01\x01\xac\x02");
 
+        let tally = Tally { count: 5, uncounted: Some(key()), from: (7, Bytes::new()) };
+        frozen(Reply::Count(tally.clone()), b"\x01\x0e\x05\x01\x01k\x07\0");
+        frozen(
+            Query::Count { keys: keys(), earlier: Some(tally) },
+            b"\x01\x0a\x01p\x01\x01q\x01\x05\x01\x01k\x07\0",
+        );
+        let txn = |op| Query::Txn(ReadOnlyTxn(Txn::new().otherwise(op)));
+        frozen(txn(Op::get(keys())), b"\x01\x0b\0\0\x01\0\x01p\x01\x01q");
+        assert!(wire::decode::<Query>(wire::encode(&txn(Op::delete(keys())))).is_err());
         frozen(Query::Clock, b"\x01\x09");
         frozen(Reply::Clock(Duration::from_nanos(7)), b"\x01\x0c\x07");
         frozen(Reply::Revision(7), b"\x01\x0d\x07");
@@ -387,10 +448,15 @@ mod tests {
         let packed = Packed(items.into());
         frozen(Query::Batch(packed.clone()), b"\x01\x07\x04\x03\x01\x01k");
         frozen(Reply::Batch(packed.clone()), b"\x01\x0a\x04\x03\x01\x01k");
+        frozen(Command::RenewEach(packed.clone()), b"\x01\x0e\x04\x03\x01\x01k");
         frozen(Command::Batch(packed), b"\x01\x0a\x04\x03\x01\x01k");
         frozen(
             Query::Scan { keys: keys(), revision: None, limit: 9, has_values: true, put_by: 7 },
             b"\x01\x04\x01p\x01\x01q\0\x09\x01\x07",
+        );
+        frozen(
+            Query::LargeScan { keys: keys(), revision: None, limit: 9, has_values: true, put_by: 7 },
+            b"\x01\x0c\x01p\x01\x01q\0\x09\x01\x07",
         );
         frozen(Query::Replacements { keys: keys(), from: (7, key()) }, b"\x01\x05\x01p\x01\x01q\x07\x01k");
         frozen(

@@ -1,10 +1,11 @@
 //! Transactions: conditions, and the operations to run if they hold or fail.
 
 use bytes::Bytes;
+use quorate_raft::feed::Keys;
 
 use crate::types::error::{Refusal, Size};
 use crate::types::wire::{Reader, Wire, wire_enum, wire_struct};
-use crate::{Entry, Keys, LeaseId, Revision};
+use crate::{Entry, LeaseId, Revision};
 
 /// An atomic if-then-else over any keys, for [`Kv::txn`](crate::Kv::txn).
 ///
@@ -113,16 +114,39 @@ impl Txn {
         Size::Value.check(value.len() as u64)
     }
 
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.then.iter().chain(&self.otherwise).all(|op| matches!(op.kind, Kind::Get(_)))
+    }
+
     /// Whether it may be part of a batch. Replicas replay their logs with this rule, so it cannot change.
     pub(crate) fn is_small_put(&self) -> bool {
+        self.key_of_small_put().is_some()
+    }
+
+    pub(crate) fn key_of_small_put(&self) -> Option<&[u8]> {
         let ([Op { kind: Kind::Put { key, value, .. } }], []) = (&self.then[..], &self.otherwise[..]) else {
-            return false;
+            return None;
         };
         let compared = self.conditions.iter().map(|Condition { key, target, .. }| match target {
             Target::Value(value) => key.len() + value.len(),
             _ => key.len(),
         });
-        key.len() + value.len() + compared.sum::<usize>() <= SMALL_PUT_BYTES
+        (key.len() + value.len() + compared.sum::<usize>() <= SMALL_PUT_BYTES).then_some(&key[..])
+    }
+}
+
+/// A transaction that [only reads](Txn::is_read_only). No other decodes as one.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct ReadOnlyTxn(pub(crate) Txn);
+
+impl Wire for ReadOnlyTxn {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.0.write(out);
+    }
+
+    fn read(reader: &mut Reader) -> Result<Self, quorate_core::wire::Error> {
+        let txn = Txn::read(reader)?;
+        if txn.is_read_only() { Ok(Self(txn)) } else { Err(quorate_core::wire::Error::Field("operation")) }
     }
 }
 
@@ -206,6 +230,10 @@ impl Condition {
     /// Compares [`Entry::lease`].
     pub fn lease(key: impl AsRef<[u8]>, compare: Compare, lease: Option<LeaseId>) -> Self {
         Self { key: copy(key), compare, target: Target::Lease(lease) }
+    }
+
+    pub(crate) fn compares_value(&self) -> bool {
+        matches!(self.target, Target::Value(_))
     }
 
     /// Tests the key's entry.
@@ -312,4 +340,4 @@ fn copy(bytes: impl AsRef<[u8]>) -> Bytes {
     Bytes::copy_from_slice(bytes.as_ref())
 }
 
-const SMALL_PUT_BYTES: usize = 1 << 10;
+pub(crate) const SMALL_PUT_BYTES: usize = 1 << 10;

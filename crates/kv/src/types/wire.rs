@@ -7,8 +7,7 @@ use quorate_core::internal::Scratch;
 use quorate_core::internal::write_varint;
 use quorate_core::wire::{self, Buffer, Error};
 pub(crate) use quorate_core::{wire_enum, wire_struct};
-
-use crate::Keys;
+use quorate_raft::feed::Keys;
 
 pub(crate) type Reader = wire::Reader<Bytes>;
 /// Reads a record in place, without a `Bytes` that owns it.

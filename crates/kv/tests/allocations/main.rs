@@ -9,15 +9,13 @@ use self::workload::{Allocated, Size, Work, count};
 #[tokio::test]
 async fn calls_allocate_within_their_budgets() {
     let budgets = [
-        (Work::PutOnDisk, false, 46.0, 15_700.0),
-        (Work::PutInMemory, false, 43.0, 15_300.0),
-        (Work::Get, false, 23.0, 10_600.0),
-        (Work::TypedWrite, false, 28.0, 13_700.0),
-        (Work::PutOnDisk, true, 32.0, 10_000.0),
-        (Work::Get, true, 8.5, 5_500.0),
+        (Work::PutOnDisk, 30.0, 9_400.0),
+        (Work::PutInMemory, 27.0, 9_000.0),
+        (Work::Get, 7.5, 5_500.0),
+        (Work::TypedWrite, 28.0, 13_700.0),
     ];
-    for (work, is_batching, count_max, bytes_max) in budgets {
-        let size = Size { keys: 1024, history_bytes: 256 << 10, calls: 2048, is_batching };
+    for (work, count_max, bytes_max) in budgets {
+        let size = Size { keys: 1024, history_bytes: 256 << 10, calls: 2048 };
         let Allocated { count, bytes } = count(work, size, async |_| {}).await;
         println!("{work:?}: {count:.1} allocations of {bytes:.0} bytes");
         assert!(count <= count_max && bytes <= bytes_max, "{work:?} is over its budget");

@@ -35,7 +35,6 @@ pub(crate) struct Size {
     pub(crate) keys: u64,
     pub(crate) history_bytes: u64,
     pub(crate) calls: u64,
-    pub(crate) is_batching: bool,
 }
 
 /// What the client and the members together ask of the allocator for one call. A reallocation counts as an
@@ -56,7 +55,7 @@ enum Caller {
 /// Makes `calls` calls on `keys` keys, after a warm-up that fills the store and its history. `toggle` runs
 /// before and after them.
 pub(crate) async fn count(work: Work, size: Size, toggle: impl AsyncFn(bool)) -> Allocated {
-    let Size { keys, history_bytes, calls, is_batching } = size;
+    let Size { keys, history_bytes, calls } = size;
     let (directory, mut endpoints) = (TempDir::new().expect("a temporary directory"), Vec::new());
     for id in 1..=3u64 {
         let endpoint = Endpoint::builder(1.into(), id.into()).bind("127.0.0.1:0").await;
@@ -91,8 +90,7 @@ pub(crate) async fn count(work: Work, size: Size, toggle: impl AsyncFn(bool)) ->
         let leader = leader(&Vec::from_iter(members.iter().map(|member| member.node().clone()))).await;
         let limits = Limits::default().with_history_bytes_max(history_bytes);
         members[leader].set_limits(limits).await.expect("the limit is set");
-        let kv = Kv::from(connect(&addresses[leader]));
-        Caller::Put(if is_batching { kv.with_batching().await.expect("it takes batches") } else { kv })
+        Caller::Put(Kv::from(connect(&addresses[leader])))
     };
     // An overwrite counts for more than 512 bytes of history.
     let overwrites =

@@ -1,6 +1,6 @@
-//! The calls and answers as release 0.1.2 sends them. `frozen.txt` has the escaped bytes of one on each line.
+//! The bytes of the main calls and answers. `frozen.txt` has the escaped bytes of one on each line.
 
-mod release_0_1_3;
+mod other_calls;
 
 use super::*;
 use crate::types::span::Span;

@@ -2,16 +2,15 @@
 
 use quorate_core::Outcome;
 use quorate_partition::{BoxError, PartitionId};
-use quorate_raft::error::AdminError;
-use quorate_raft::{Node, SerdeStateMachine, StateMachine};
+use quorate_raft::SerdeStateMachine;
 
 use super::Shared;
-use super::range_node::{Control, RangeNode};
+use super::range_node::{Control, RangeNode, commit_version};
 use crate::protocol::{Acted, Action, Admin};
 use crate::server::coordinator::group::Group;
-use crate::state::metadata::recovery::{Source, no_copy};
+use crate::state::metadata::recovery::{NOT_EMPTY, Source, no_copy};
 use crate::state::metadata::{self, Metadata, Rejection, Restore, recovery};
-use crate::state::range::{Applied, NOT_EMPTY, RestoreStep};
+use crate::state::range::{Applied, RestoreStep};
 use crate::types::blocking::blocking;
 
 impl Shared {
@@ -153,16 +152,5 @@ impl Shared {
         };
         // A large state takes longer than a call, so the work must outlast it.
         tokio::spawn(work).await?
-    }
-}
-
-pub(super) async fn commit_version(node: &Node<impl StateMachine>, version: u32) -> Result<Acted, BoxError> {
-    if node.status().application_version >= version {
-        return Ok(Acted::Done);
-    }
-    match node.commit_version(version).await {
-        Ok(()) => Ok(Acted::Done),
-        Err(error @ AdminError::VersionNotDeclared { .. }) => Ok(Acted::Refused(error.to_string())),
-        Err(error) => Err(error.into()),
     }
 }

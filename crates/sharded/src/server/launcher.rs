@@ -16,7 +16,6 @@ use quorate_raft::{Config, Node, StateMachine};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::Instant;
 
-use super::replicas::METADATA_REPLICA;
 use super::storage::{ReplicaStorage, Store};
 use crate::protocol::ReplicaState;
 use crate::state::machine::Machine;
@@ -172,3 +171,6 @@ pub(super) fn watch<M: StateMachine>(
         }
     }
 }
+
+/// The replica ID of the metadata group on each node. The IDs of the ranges' replicas start at 1.
+pub(super) const METADATA_REPLICA: u64 = 0;

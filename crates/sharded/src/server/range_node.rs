@@ -18,12 +18,13 @@ use quorate_raft::members::{Change, Members};
 use quorate_raft::recovery::Founding;
 use quorate_raft::status::{Status as RaftStatus, StopReason};
 use quorate_raft::storage::EntryId;
-use quorate_raft::{Node, ProposeError, ReadError};
+use quorate_raft::{Node, ProposeError, ReadError, StateMachine};
 
-use super::{admin, launcher};
+use super::launcher;
 use crate::protocol::Acted;
 use crate::state::machine::{Entry, Machine};
-use crate::state::range::{Applied, Assumption, Command, Handover, Page, Part, Range, RestoreStep};
+use crate::state::metadata::recovery::Assumption;
+use crate::state::range::{Applied, Command, Handover, Page, Part, Range, RestoreStep};
 use crate::types::codec::encode;
 use crate::{Event, Shard, Status};
 
@@ -45,7 +46,7 @@ pub(super) trait AnyNode: Send + Sync {
     fn reserve_stop(&self, time: Duration) -> BoxFuture<'_, Result<(), UnsafeToStop>>;
     fn shutdown(&self) -> BoxFuture<'_, StopReason>;
 
-    /// See [`admin::commit_version`].
+    /// See [`commit_version`].
     fn ensure_version(&self, version: u32) -> BoxFuture<'_, Result<Acted, BoxError>>;
 
     /// See [`launcher::watch`].
@@ -177,7 +178,7 @@ impl<S: Shard> AnyNode for TypedNode<S> {
     }
 
     fn ensure_version(&self, version: u32) -> BoxFuture<'_, Result<Acted, BoxError>> {
-        Box::pin(admin::commit_version(self, version))
+        Box::pin(commit_version(self, version))
     }
 
     fn forward_events(
@@ -270,4 +271,15 @@ fn erase<R: Send + 'static>(read: impl FnOnce(&dyn AnyRange) -> R + Send + 'stat
 
 fn unerase<R: 'static>(result: Box<dyn Any + Send>) -> R {
     *result.downcast().expect("a read returns what its closure has returned")
+}
+
+pub(super) async fn commit_version(node: &Node<impl StateMachine>, version: u32) -> Result<Acted, BoxError> {
+    if node.status().application_version >= version {
+        return Ok(Acted::Done);
+    }
+    match node.commit_version(version).await {
+        Ok(()) => Ok(Acted::Done),
+        Err(error @ AdminError::VersionNotDeclared { .. }) => Ok(Acted::Refused(error.to_string())),
+        Err(error) => Err(error.into()),
+    }
 }

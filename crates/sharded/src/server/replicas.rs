@@ -16,9 +16,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::Shared;
-use super::launcher::Launcher;
+use super::launcher::{Launch, Launcher, METADATA_REPLICA};
 use super::range_node::RangeNode;
-use super::shard_type::NewRange;
 use crate::protocol::ReplicaState;
 use crate::state::metadata::recovery::Source;
 use crate::state::metadata::{Metadata, Process};
@@ -387,6 +386,16 @@ impl Shared {
     }
 }
 
+/// A range's replica that is about to start.
+pub(super) struct NewRange {
+    pub(super) launch: Launch,
+    /// The keys that it serves before its first snapshot or command.
+    pub(super) keys: Option<Span>,
+    /// The application version that it declares.
+    pub(super) version: u32,
+    pub(super) observer: RangeObserver,
+}
+
 /// Tells the server how a replica's state has changed.
 pub(super) struct RangeObserver {
     range: PartitionId,
@@ -433,6 +442,3 @@ fn is_first(range: PartitionId) -> bool {
 fn is_panic(cause: &str) -> bool {
     cause.contains("panicked")
 }
-
-/// The replica ID of the metadata group on each node. The IDs of the ranges' replicas start at 1.
-pub(super) const METADATA_REPLICA: u64 = 0;

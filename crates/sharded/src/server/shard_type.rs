@@ -9,14 +9,12 @@ use quorate_raft::error::StartError;
 
 use super::Shared;
 use super::calls::{self, Call};
-use super::launcher::Launch;
 use super::range_node::RangeNode;
-use super::replicas::RangeObserver;
+use super::replicas::NewRange;
 use super::trial::try_split;
 use crate::Shard;
 use crate::state::machine::Machine;
 use crate::state::range::{Part, Range};
-use crate::types::span::Span;
 
 /// A shard type as a value, so that the server has no type parameter and is compiled once.
 #[derive(Clone, Copy)]
@@ -32,16 +30,6 @@ pub(super) struct ShardType {
     pub(super) part_starting_at: fn(Part, Bytes) -> Result<Part, String>,
     /// Checks that a range with this application version can restore the part.
     pub(super) check_part: fn(&Part, u32) -> Result<(), String>,
-}
-
-/// A range's replica that is about to start.
-pub(super) struct NewRange {
-    pub(super) launch: Launch,
-    /// The keys that it serves before its first snapshot or command.
-    pub(super) keys: Option<Span>,
-    /// The application version that it declares.
-    pub(super) version: u32,
-    pub(super) observer: RangeObserver,
 }
 
 type TrySplit = fn(&[u8], Option<&[u8]>) -> Result<bool, String>;

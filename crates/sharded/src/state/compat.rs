@@ -1,20 +1,21 @@
-//! Reads the logs and snapshots of the example store, from which this crate grew. They are
-//! bincode, so the types here, and `State`, `Group`, `Process` and `Span`, keep the order of their fields and
-//! variants.
+//! Reads and replays older data, mostly that of the example store from which this crate grew.
+//!
+//! That store's logs and snapshots are bincode, so the types here, and `State`, `Group`, `Process` and `Span`,
+//! keep the order of their fields and variants.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_core::schema::Dropped;
 use quorate_partition::{Catalog, PartitionId};
-use quorate_transport::codec::{Bincode, Codec, SelfDescribing};
+use quorate_raft::SerdeStateMachine;
+use quorate_transport::codec::{Bincode, Codec};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::Shard;
-use crate::state::machine::Stored;
 use crate::state::metadata::{self, Group, Member, Metadata, State};
-use crate::state::range::{Command, Handover, Range};
+use crate::state::range::{Command, Contents, Handover, Range};
+use crate::types::codec;
 use crate::types::shard::{Entries, Writes};
 use crate::types::span::Span;
 
@@ -54,7 +55,17 @@ struct RangeSnapshot {
     imported: Entries,
 }
 
-impl Stored for Metadata {
+/// A state machine that also reads the example store's encoding.
+pub(crate) trait ReadsReleased: SerdeStateMachine {
+    fn released_command(bytes: &[u8]) -> Result<Self::Command, String>;
+
+    fn released_snapshot(bytes: &[u8]) -> Result<Self, String>;
+}
+
+/// The first byte of the example store's snapshots.
+pub(super) const RELEASED_SNAPSHOT: u8 = 1;
+
+impl ReadsReleased for Metadata {
     fn released_command(bytes: &[u8]) -> Result<metadata::Command, String> {
         use metadata::Command;
         Ok(match decode(bytes)? {
@@ -87,7 +98,7 @@ impl Stored for Metadata {
     }
 }
 
-impl<S: Shard> Stored for Range<S> {
+impl<S: Shard> ReadsReleased for Range<S> {
     fn released_command(bytes: &[u8]) -> Result<Command<S::Command>, String> {
         let released = S::RELEASED.ok_or(FOREIGN)?;
         Ok(match decode(bytes)? {
@@ -112,16 +123,43 @@ impl<S: Shard> Stored for Range<S> {
         range.epoch = epoch;
         range.imported_entries = imported;
         range.contents.state = (released.state)(data);
-        frozen.map(released.state).map(|state| range.set_frozen(state)).transpose()?;
+        if let Some(entries) = frozen {
+            range.keep_frozen(codec::encode(&Contents::of((released.state)(entries)))?);
+        }
         Ok(range)
     }
+}
 
-    fn first_snapshot(bytes: &[u8], dropped: &mut Dropped) -> Result<Self, String> {
-        Self::founded(bytes, dropped)
+/// The rules by which a range replays older entries.
+impl<S: Shard> Range<S> {
+    /// Whether the state may hold writes of the example store, whose commands have no sessions.
+    pub(super) fn has_released_entries(&self) -> bool {
+        S::RELEASED.is_some() && self.contents.state.bytes() > 0
     }
 
-    fn digest(&self) -> Option<u64> {
-        SelfDescribing::new().digest(&(&self.keys, self.epoch, &self.contents.state)).ok()
+    /// The example store's `Import`, which has entries instead of a page of an encoded state.
+    pub(super) fn import_released(&mut self, entries: Entries) {
+        self.imported_entries.extend(entries);
+    }
+
+    /// The example store's `Adopt`, which starts to serve those entries.
+    pub(super) fn adopt_released(&mut self, epoch: u64, keys: &Span) -> Result<(), String> {
+        let released = S::RELEASED.ok_or("this type has no entries")?;
+        let state = (released.state)(std::mem::take(&mut self.imported_entries));
+        self.adopt(keys, Contents::of(state), None);
+        self.epoch = epoch;
+        Ok(())
+    }
+
+    /// An older log records no application version for a frozen or imported state. Such a state has the
+    /// `version` of the range before its next migration.
+    pub(super) fn fill_missing_versions(&mut self, version: u32) {
+        if self.frozen.is_some() {
+            self.frozen_version.get_or_insert(version);
+        }
+        for page in &mut self.imported {
+            page.version.get_or_insert(version);
+        }
     }
 }
 
@@ -135,13 +173,13 @@ const FOREIGN: &str = "the log belongs to another program";
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use quorate_core::schema::Dropped;
+    use quorate_raft::ApplyContext;
     use quorate_raft::state_machine::Command as _;
-    use quorate_raft::{ApplyContext, SerdeStateMachine};
 
     use super::*;
     use crate::protocol::{self, Request};
     use crate::state::machine::Entry;
-    use crate::types::codec;
     use crate::{Context, Released};
 
     #[derive(Default, serde::Serialize, Deserialize)]

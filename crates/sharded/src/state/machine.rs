@@ -11,14 +11,13 @@ use quorate_raft::state_machine::{Command, CommandError, RestoreError, Schema, S
 use quorate_raft::{ApplyContext, SerdeStateMachine, StateMachine};
 use quorate_transport::codec::SelfDescribing;
 
-use crate::state::range::FIRST_SNAPSHOT;
+use crate::Shard;
+use crate::state::compat::{RELEASED_SNAPSHOT, ReadsReleased};
+use crate::state::metadata::Metadata;
+use crate::state::range::{FIRST_SNAPSHOT, Range};
 use crate::types::codec::{decode, encode};
 
-pub(crate) trait Stored: SerdeStateMachine {
-    fn released_command(bytes: &[u8]) -> Result<Self::Command, String>;
-
-    fn released_snapshot(bytes: &[u8]) -> Result<Self, String>;
-
+pub(crate) trait Stored: ReadsReleased {
     /// Reads the snapshot with which a split starts a group.
     fn first_snapshot(_: &[u8], _: &mut Dropped) -> Result<Self, String> {
         Err(FOREIGN.into())
@@ -27,6 +26,18 @@ pub(crate) trait Stored: SerdeStateMachine {
     /// A hash of the parts that all replicas encode alike.
     fn digest(&self) -> Option<u64> {
         None
+    }
+}
+
+impl Stored for Metadata {}
+
+impl<S: Shard> Stored for Range<S> {
+    fn first_snapshot(bytes: &[u8], dropped: &mut Dropped) -> Result<Self, String> {
+        Self::founded(bytes, dropped)
+    }
+
+    fn digest(&self) -> Option<u64> {
+        SelfDescribing::new().digest(&(&self.keys, self.epoch, &self.contents.state)).ok()
     }
 }
 
@@ -136,7 +147,7 @@ impl<T: Stored> Machine<T> {
         let mut first = Vec::new();
         snapshot.take(PREFIX_BYTES).read_to_end(&mut first)?;
         match &first[..] {
-            [1, ..] => {
+            [RELEASED_SNAPSHOT, ..] => {
                 snapshot.read_to_end(&mut first)?;
                 self.state = T::released_snapshot(&first[1..]).map_err(RestoreError)?;
             }

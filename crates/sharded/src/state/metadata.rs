@@ -208,7 +208,7 @@ pub(crate) enum Rejection {
     Forbidden,
     #[error("another change came first")]
     Stale,
-    #[error("{}", crate::state::range::NOT_EMPTY)]
+    #[error("{}", recovery::NOT_EMPTY)]
     NotEmpty,
     #[error("the cluster was restored from another backup; restore into a new one")]
     OtherBackup,

@@ -1,7 +1,10 @@
 //! The state machine of one range. Its log alone decides which keys the range serves.
 
 mod authored;
+mod founding;
 mod offspring;
+mod page;
+mod records;
 mod recovery;
 mod sessions;
 
@@ -16,18 +19,22 @@ use quorate_raft::state_machine::QueryContext;
 use quorate_raft::{ApplyContext, SerdeStateMachine};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::offspring::{FIRST_SNAPSHOT, Offspring};
-pub(crate) use self::recovery::{Assumption, NOT_EMPTY, Part, RestoreStep};
-use self::recovery::{RestoreState, Salvage};
+pub(crate) use self::founding::FIRST_SNAPSHOT;
+pub(crate) use self::offspring::Offspring;
+pub(crate) use self::page::Page;
+pub(crate) use self::records::RestoreStep;
+use self::records::{RestoreState, Salvage};
+pub(crate) use self::recovery::Part;
 pub(crate) use self::sessions::Ticket;
 use self::sessions::{Seen, Sessions};
+use crate::state::metadata::recovery::Assumption;
 use crate::types::codec::{decode, encode};
 use crate::types::span::Span;
 use crate::{Context, Schema, Shard};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Command<C> {
-    /// Only the example store's logs have commands without a ticket.
+    /// Only `compat` creates a command without a ticket.
     Apply {
         key: Bytes,
         ticket: Option<Ticket>,
@@ -49,40 +56,14 @@ pub(crate) enum Handover {
     Adopt { keys: Span, digest: u64 },
     /// Deletes the frozen state.
     Release,
-    /// The `Import` of the example store.
+    /// Only `compat` creates and applies it.
     ImportEntries(Vec<(Bytes, Bytes)>),
-    /// The `Adopt` of the example store.
+    /// Only `compat` creates and applies it.
     AdoptEntries(Span),
     /// Freezes the keys of a new range, which each node then starts from its own replica.
     Split(Offspring),
     /// Deletes the salvage.
     Discard,
-}
-
-/// A part of a frozen state. Replicas may encode one state differently, so pages fit together only if their
-/// digests match.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Page {
-    pub(crate) digest: u64,
-    pub(crate) offset: usize,
-    pub(crate) bytes: Bytes,
-    pub(crate) is_last: bool,
-    /// The state's application version. Older logs have none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) version: Option<u32>,
-}
-
-impl Page {
-    pub(crate) fn of(
-        all: &Bytes,
-        digest: u64,
-        version: Option<u32>,
-        offset: usize,
-        bytes_max: usize,
-    ) -> Self {
-        let [start, end] = [offset, offset.saturating_add(bytes_max)].map(|at| at.min(all.len()));
-        Self { digest, offset, bytes: all.slice(start..end), is_last: end == all.len(), version }
-    }
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -113,6 +94,13 @@ pub(crate) struct Contents<S: Shard> {
     restore: Option<RestoreState>,
 }
 
+impl<S: Shard> Contents<S> {
+    /// A state that no command has changed.
+    pub(super) fn of(state: S) -> Self {
+        Self { state, ..Self::default() }
+    }
+}
+
 #[derive(Default, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub(crate) struct Range<S: Shard> {
@@ -123,10 +111,10 @@ pub(crate) struct Range<S: Shard> {
     pub(crate) contents: Contents<S>,
     application_version: u32,
     /// The encoded contents that handover `epoch` froze, with their digest, until it releases them.
-    frozen: Option<(u64, Bytes)>,
+    pub(super) frozen: Option<(u64, Bytes)>,
     /// Their application version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    frozen_version: Option<u32>,
+    pub(super) frozen_version: Option<u32>,
     /// The range that starts from them, after a split in place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     offspring: Option<Offspring>,
@@ -136,9 +124,9 @@ pub(crate) struct Range<S: Shard> {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     salvage: Option<Salvage>,
     /// The pages of a handover that the range has yet to adopt.
-    imported: Vec<Page>,
-    /// The same from the example store.
-    pub(crate) imported_entries: Vec<(Bytes, Bytes)>,
+    pub(super) imported: Vec<Page>,
+    /// Only `compat` fills it.
+    pub(super) imported_entries: Vec<(Bytes, Bytes)>,
 }
 
 impl<S: Shard> SerdeStateMachine for Range<S> {
@@ -164,9 +152,7 @@ impl<S: Shard> SerdeStateMachine for Range<S> {
     }
 
     fn migrate(&mut self, versions: RangeInclusive<u32>, _: &ApplyContext) {
-        // An older log has no version for a state on its way.
-        self.frozen_version = self.frozen_version.or(self.frozen.as_ref().map(|_| versions.start() - 1));
-        self.imported.iter_mut().for_each(|page| _ = page.version.get_or_insert(versions.start() - 1));
+        self.fill_missing_versions(versions.start() - 1);
         self.application_version = *versions.end();
         if let Some(keys) = &self.keys {
             let context =
@@ -248,13 +234,8 @@ impl<S: Shard> Range<S> {
                 self.absorb(&contents, version, &keys);
                 self.epoch = epoch;
             }
-            Handover::ImportEntries(entries) => self.imported_entries.extend(entries),
-            Handover::AdoptEntries(keys) => {
-                let released = S::RELEASED.ok_or("this type has no entries")?;
-                let state = (released.state)(std::mem::take(&mut self.imported_entries));
-                self.adopt(&keys, Contents { state, ..Contents::default() }, None);
-                self.epoch = epoch;
-            }
+            Handover::ImportEntries(entries) => self.import_released(entries),
+            Handover::AdoptEntries(keys) => self.adopt_released(epoch, &keys)?,
         }
         Ok(())
     }
@@ -326,17 +307,12 @@ impl<S: Shard> Range<S> {
         Ok(())
     }
 
-    fn keep_frozen(&mut self, bytes: Bytes) {
+    pub(super) fn keep_frozen(&mut self, bytes: Bytes) {
         self.frozen = Some((fingerprint(&bytes), bytes));
     }
 
-    /// For the snapshots of the example store.
-    pub(crate) fn set_frozen(&mut self, state: S) -> Result<(), String> {
-        encode(&Contents { state, ..Contents::default() }).map(|bytes| self.keep_frozen(bytes))
-    }
-
     /// `version` is the application version of the adopted state, which is at most the range's.
-    fn adopt(&mut self, keys: &Span, mut adopted: Contents<S>, version: Option<u32>) {
+    pub(super) fn adopt(&mut self, keys: &Span, mut adopted: Contents<S>, version: Option<u32>) {
         if let Some(version) = version.filter(|version| *version < self.application_version) {
             let context = Context::of(keys, SystemTime::UNIX_EPOCH + adopted.time, self.application_version);
             adopted.state.migrate(version + 1..=self.application_version, &context);

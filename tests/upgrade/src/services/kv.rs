@@ -1,4 +1,4 @@
-//! The key-value store: puts and watches, batches and scans, typed updates, locks and a job.
+//! The key-value store: puts and watches, batches, scans and counts, typed updates, locks and a job.
 
 use std::time::Duration;
 
@@ -47,7 +47,8 @@ impl Workload for Watched {
     }
 }
 
-/// Each write is two concurrent puts, which can share a batch. A scan reads them.
+/// Each write is two concurrent puts, which can share a batch. A scan reads them, and then a count and
+/// a transaction that only reads. A server of the last release knows neither of those as a query.
 struct Batched(Kv);
 
 #[async_trait]
@@ -60,7 +61,15 @@ impl Workload for Batched {
     }
 
     async fn read(&self, key: String) -> Answer<u64> {
-        let entries = self.0.scan(Keys::prefix(format!("batch/{key}/"))).all().await?;
+        let keys = Keys::prefix(format!("batch/{key}/"));
+        let entries = self.0.scan(keys.clone()).all().await?;
+        let count = self.0.count(keys.clone()).await?;
+        let later = self.0.txn(Txn::new().then(Op::get(keys))).await?.results[0].count;
+        // No key is deleted.
+        let earlier = entries.len() as u64;
+        if !(earlier..=later).contains(&count) {
+            return Err(Failure::Wrong(format!("the count {count} is not between {earlier} and {later}")));
+        }
         highest(entries.iter().map(|entry| &entry.value))
     }
 }

@@ -9,10 +9,11 @@ use std::task::{Context, Poll, Wake, Waker};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use quorate_raft::client::{Client, ClientError, runtime_id};
+use quorate_raft::client::{Client, ClientError, Consistency, runtime_id};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::{unconstrained, yield_now};
+use tokio::time::Instant;
 
 use super::{BATCH_BYTES_MAX, Kind, lock};
 use crate::types::message::{
@@ -25,6 +26,9 @@ pub(super) struct Batch {
     kind: Kind,
     /// The runtime that has the batch's timers and tasks. A caller on another runtime may not join.
     runtime: Option<Handle>,
+    /// Its first call's deadline. A batch that is still open at this time is never sent.
+    deadline: Instant,
+    is_sent: AtomicBool,
     callers: AtomicUsize,
     stage: Mutex<Stage>,
     signal: Arc<Signal>,
@@ -64,11 +68,14 @@ impl Batch {
         // Later requests often have about the size of the first.
         let mut requests = Vec::with_capacity(BATCH_BYTES_MAX.min((request.len() + 2) * BATCH_CALLS_MAX));
         wire::write_bytes(request, &mut requests);
+        let deadline = client.deadline();
         let stage = Stage::Open { client, requests, count: 1 };
         let signal = Signal { needs_poll: true.into(), waiters: Notify::new() };
         Self {
             kind,
             runtime: Handle::try_current().ok(),
+            deadline,
+            is_sent: false.into(),
             callers: 1.into(),
             stage: stage.into(),
             signal: signal.into(),
@@ -87,9 +94,19 @@ impl Batch {
         Some(*count - 1)
     }
 
+    /// Takes a cancelled call out. A put that was not sent is never sent, and the others go on alone.
+    ///
+    /// A renewal is cancelled when its server is silent. Only ending the request makes the client leave that
+    /// server, so the batch's other renewals then go on alone too.
     pub(super) fn leave(&self) {
-        if self.callers.fetch_sub(1, SeqCst) == 1 {
+        let is_last = self.callers.fetch_sub(1, SeqCst) == 1;
+        if is_last || self.kind == Kind::Renewals {
             self.stop();
+        } else if self.kind == Kind::Puts {
+            let mut stage = lock(&self.stage);
+            if matches!(*stage, Stage::Open { .. }) {
+                self.finish(&mut stage, Ok(Vec::new()));
+            }
         }
     }
 
@@ -97,20 +114,24 @@ impl Batch {
         self.runtime.as_ref().map(Handle::id) == runtime_id()
     }
 
+    pub(super) fn is_sent(&self) -> bool {
+        self.is_sent.load(SeqCst)
+    }
+
     pub(super) fn is_done(&self) -> bool {
         matches!(*lock(&self.stage), Stage::Done(_))
     }
 
-    /// Ends the batch and its retries. An unsent call is then not done, and a sent call has an unknown
-    /// outcome.
+    /// Ends the batch and its retries. A sent put then has an unknown outcome, and any other call can be
+    /// made again.
     pub(super) fn stop(&self) {
         let mut stage = lock(&self.stage);
         let replies = match *stage {
-            Stage::Open { .. } => Ok(Vec::new()),
-            Stage::Sending(_) => Err(ClientError::Indeterminate(
+            Stage::Sending(_) if self.kind == Kind::Puts => Err(ClientError::Indeterminate(
                 "the call's batch was stopped, because it held up later writes".to_owned(),
             )
             .into()),
+            Stage::Open { .. } | Stage::Sending(_) => Ok(Vec::new()),
             Stage::Done(_) => return,
         };
         self.finish(&mut stage, replies);
@@ -122,8 +143,10 @@ impl Batch {
             let woken = self.signal.waiters.notified();
             {
                 let mut stage = lock(&self.stage);
-                if matches!(*stage, Stage::Open { .. }) && !self.is_local() {
-                    // Its runtime may be idle, so all its calls go alone.
+                if matches!(*stage, Stage::Open { .. })
+                    && (!self.is_local() || Instant::now() >= self.deadline)
+                {
+                    // Its runtime may be idle, or its first call abandoned. So all its calls go alone.
                     self.finish(&mut stage, Ok(Vec::new()));
                 } else if drives && self.signal.needs_poll.swap(false, SeqCst) {
                     self.advance(&mut stage);
@@ -143,14 +166,17 @@ impl Batch {
     /// Sends the batch if it is still open, and polls the request once.
     fn advance(&self, stage: &mut Stage) {
         if let Stage::Open { client, requests, .. } = stage {
-            let sending = send(self.kind, client.clone(), Packed(std::mem::take(requests).into()));
+            let requests = Packed(std::mem::take(requests).into());
+            let sending = send(self.kind, client.clone(), requests);
             let panicked = |_| {
                 Err(ClientError::Indeterminate("a panic occurred while the call's batch was sent".to_owned())
                     .into())
             };
             // Tokio defers the wake-up of a task whose budget is spent, and drops that if `block_on` returns.
             let sending = AssertUnwindSafe(unconstrained(sending)).catch_unwind();
-            *stage = Stage::Sending(sending.map(move |result| result.unwrap_or_else(panicked)).boxed());
+            let replies = sending.map(move |result| result.unwrap_or_else(panicked)).boxed();
+            *stage = Stage::Sending(replies);
+            self.is_sent.store(true, SeqCst);
         }
         let Stage::Sending(sending) = stage else { return };
         let _entered = self.runtime.as_ref().map(Handle::enter);
@@ -166,12 +192,23 @@ impl Batch {
     }
 }
 
-async fn send(kind: Kind, client: Client<Store>, requests: Packed) -> Result<Packed, Error> {
-    let result = match kind {
+pub(super) async fn request(
+    kind: Kind,
+    client: &Client<Store>,
+    requests: Packed,
+) -> Result<StoreReply, ClientError> {
+    match kind {
+        Kind::Gets if client.is_local() => {
+            client.query_locally(Consistency::Linearizable, StoreQuery(Query::Batch(requests))).await
+        }
         Kind::Gets => client.query(StoreQuery(Query::Batch(requests))).await,
         Kind::Puts => client.propose(StoreCommand(Command::Batch(requests))).await,
-    };
-    match result {
+        Kind::Renewals => client.propose_urgent_hedged(StoreCommand(Command::RenewEach(requests))).await,
+    }
+}
+
+async fn send(kind: Kind, client: Client<Store>, requests: Packed) -> Result<Packed, Error> {
+    match request(kind, &client, requests).await {
         Ok(StoreReply(Reply::Batch(replies))) => Ok(replies),
         // This server is damaged, has a lower limit, or is of a cluster that was restored from an older
         // backup.

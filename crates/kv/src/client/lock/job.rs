@@ -61,7 +61,9 @@
 //! store's replicated clock, so a job cannot run at a time of day, and time during which the store has no
 //! leader may not count towards an interval. The wall clock only dates the last success.
 
+mod failed_run;
 mod history;
+mod process;
 mod report;
 mod runner;
 mod schedule;
@@ -74,12 +76,14 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_core::{Checkable, InvalidConfig, NodeId};
 
-use self::history::Process;
 #[doc(hidden)]
-pub use self::history::{FailedRun, History};
+pub use self::failed_run::FailedRun;
+#[doc(hidden)]
+pub use self::history::History;
+use self::process::Process;
 pub use self::report::{JobEvent, JobStatus, Success};
 pub use self::runner::Runner;
-use crate::{Condition, Kv, Revision};
+use crate::{Condition, Revision};
 
 /// What a job's task returns. `?` converts most errors to it.
 pub type TaskResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
@@ -153,20 +157,6 @@ impl Job {
     #[doc(hidden)]
     pub fn on_node(self, node: NodeId, wall_clock: impl Fn() -> SystemTime + Send + Sync + 'static) -> Self {
         Self { process: Process { node: Some(node), wall_clock: Arc::new(wall_clock) }, ..self }
-    }
-
-    /// Makes this process compete for the job, until the runner is shut down or dropped.
-    ///
-    /// # Errors
-    ///
-    /// The name, the interval, the timeout or the time to live is out of range.
-    ///
-    /// # Panics
-    ///
-    /// Panics outside a Tokio runtime.
-    pub fn start(self, kv: &Kv) -> Result<Runner, InvalidConfig> {
-        self.check()?;
-        Ok(Runner::spawn(kv, self))
     }
 
     fn key(&self, kind: &str) -> String {

@@ -7,7 +7,8 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::{Claim, through_outages};
+use super::claim::Claim;
+use super::outages::through_outages;
 use crate::{Keys, Kv, LeaseId};
 
 /// Follows a claim's key from the first wait on, so that a lock which nobody asks causes no traffic. A task

@@ -1,6 +1,7 @@
 //! The task of a mirror. It scans the keys, watches them from the scan's revision, and starts over if the
 //! watch cannot go on.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -13,8 +14,10 @@ use quorate_driver::handle::{Publisher, ShutdownSignal};
 use quorate_raft::client::ClientError;
 use tokio::time::sleep;
 
-use super::{Entries, MirrorEvent, MirrorStatus};
+use super::report::{MirrorEvent, MirrorStatus};
 use crate::{Change, Entry, Error, Keys, Kv, Revision, Watch};
+
+pub(super) type Entries = BTreeMap<Bytes, Entry>;
 
 pub(super) struct Follower {
     kv: Kv,

@@ -14,10 +14,8 @@ use bytes::Buf;
 use redb::{BackendError, StorageBackend};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::FOREIGN;
 use super::latency::Latency;
-use crate::store::damage::Damage;
-use crate::store::tables::invalid;
+use crate::store::damage::{Damage, invalid};
 
 /// The file below the checksums.
 pub(super) trait Medium: StorageBackend {
@@ -96,8 +94,9 @@ impl Blocks {
         self.state().version
     }
 
-    pub(super) fn set_version(&self, version: u8) {
-        self.state().version = version;
+    pub(super) fn raise_version(&self, version: u8) {
+        let mut state = self.state();
+        state.version = state.version.max(version);
     }
 
     pub(super) fn written_bytes(&self) -> u64 {
@@ -181,7 +180,7 @@ impl Blocks {
         let mut block = vec![0; BLOCK];
         self.read_at(copy * BLOCK as u64, &mut block)?;
         let is_intact = block.ends_with(&checksum(0, &block[..BLOCK - 4]));
-        if is_intact && ![VERSION_2, VERSION_3].contains(&block[MAGIC.len()]) {
+        if is_intact && !(VERSION_2..=VERSION_4).contains(&block[MAGIC.len()]) {
             return Err(invalid(FOREIGN));
         }
         Ok(is_intact.then_some(block))
@@ -403,8 +402,14 @@ pub(super) const MAGIC: &[u8] = b"quorate-kv file";
 const VERSION_2: u8 = 2;
 /// Adds the value log.
 pub(super) const VERSION_3: u8 = 3;
+/// Adds the heads of records to the pointers, and large records to the value log.
+pub(super) const VERSION_4: u8 = 4;
 pub(super) const BLOCK: usize = 4096;
-pub(super) const TRUNCATED: &str = "the file is truncated";
+pub(in crate::store) const FOREIGN: &str =
+    "the file belongs to another program, or to a newer release of quorate-kv";
+/// The cache for reading a file once, in order.
+pub(in crate::store) const SCAN_CACHE_BYTES: usize = 4 << 20;
+pub(in crate::store) const TRUNCATED: &str = "the file is truncated";
 const BAD_HEADER: &str = "the header fails its checksum";
 const GROUP: usize = BLOCK / 4;
 /// What a block has beside the magic, the version, the length, the sequence number and the checksum.

@@ -10,10 +10,8 @@ use quorate_core::internal::fs::{private_directory, rename_durably, sync_directo
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 
-use super::FOREIGN;
-use super::blocks::{BLOCK, MAGIC, Medium};
-use crate::store::damage::Damage;
-use crate::store::tables::invalid;
+use super::blocks::{BLOCK, FOREIGN, MAGIC, Medium};
+use crate::store::damage::{Damage, invalid};
 
 pub(super) struct Files {
     pub(super) path: PathBuf,

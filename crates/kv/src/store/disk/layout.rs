@@ -1,4 +1,5 @@
-//! The rows in redb's tables, in format 2 or 3. Format 3 adds the [value log](super::value_log).
+//! The rows in redb's tables, in formats 2 to 4. Format 3 adds the [value log](super::value_log), and
+//! format 4 extends its pointers.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -6,21 +7,22 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use quorate_driver::parallel::{Sink, pipeline};
 use redb::{ReadableDatabase, ReadableTable, TableError};
 
-use super::blocks::{Blocks, Medium, VERSION_3};
+use super::blocks::{Blocks, Medium, SCAN_CACHE_BYTES, VERSION_3, VERSION_4};
 use super::overlay::Overlay;
+use super::row_block;
 use super::stored::Stored;
 use super::table::{Definition, ROW_TABLES, Table, insert, insert_blocks, verified};
 use super::value_log::{KeyWriter, Position, SEGMENTS, VALUES};
-use super::{SCAN_CACHE_BYTES, row_block};
 use crate::store::buffer::Buffer;
-use crate::store::damage::Damage;
-use crate::store::rows::{self, END, HISTORY, KEYS, VALUE_LOG};
-use crate::store::tables::{Rows, View, WRONG_DIGEST};
+use crate::store::damage::{Damage, WRONG_DIGEST};
+use crate::store::rows::{self, END, HEADS, HISTORY, KEYS, VALUE_LOG};
+use crate::store::view::{Rows, View};
 use crate::types::wire;
 
-/// The digest and the checkpoint, under the empty key, and in format 3 the value log's position.
+/// The digest and the checkpoint, under the empty key, and from format 3 on the value log's position.
 const HEAD: Definition = Definition::new("head");
 const POSITION: &[u8] = b"values";
 
@@ -138,22 +140,16 @@ impl Redb {
         if digest == self.head()?.0 { Ok(()) } else { Err(self.damage.report(WRONG_DIGEST)) }
     }
 
-    /// Writes ascending rows to a new file, a buffer at a time. Returns their digest.
+    /// Writes ascending rows to a new file, and reads the next buffer of them meanwhile. Returns their
+    /// digest.
     pub(super) fn fill(&self, rows: Rows<'_>) -> io::Result<u64> {
-        let mut buffer = Vec::new();
-        let mut buffered = 0;
-        let mut digest = 0u64;
-        let mut rows = rows.peekable();
-        while let Some((key, value)) = rows.next().transpose()? {
-            digest = digest.wrapping_add(rows::hash(&key, &value));
-            buffered += key.len() + value.len() + 128;
-            buffer.push((key, Some(value)));
-            if buffered >= FILL_BYTES || rows.peek().is_none() {
-                self.write(&Buffer::from_iter(std::mem::take(&mut buffer)), digest, None)?;
-                buffered = 0;
-            }
-        }
-        Ok(digest)
+        let mut written = Ok(());
+        let write = |(buffer, digest): (Buffer, u64)| {
+            written = self.write(&buffer, digest, None);
+            written.is_ok()
+        };
+        let digest = pipeline(|sink| read_buffers(rows, sink), write);
+        written.and(digest)
     }
 
     pub(super) fn write(&self, buffer: &Buffer, digest: u64, checkpoint: Option<&[u8]>) -> io::Result<()> {
@@ -181,7 +177,12 @@ impl Redb {
             }
             let position = if bounds.has_keys() { self.position(transaction, buffer)? } else { None };
             if let Some(position) = position {
-                let keys = KeyWriter::open(transaction, table, position, &self.damage)?;
+                // The first table already has the rows of this write.
+                let has_heads = transaction.open_table(ROW_TABLES[0].definition)?.get(HEADS)?.is_some();
+                // The header that names this commit also has the version, so no earlier release can meet a
+                // pointer that it does not know.
+                self.blocks.raise_version(if has_heads { VERSION_4 } else { VERSION_3 });
+                let keys = KeyWriter::open(transaction, table, position, has_heads, &self.damage)?;
                 let position = wire::encode(&write_keys(keys, buffer)?);
                 insert(&mut transaction.open_table(HEAD)?, POSITION, &position, &mut scratch)?;
                 continue;
@@ -206,12 +207,7 @@ impl Redb {
         if let Some(stored) = transaction.open_table(HEAD)?.get(POSITION)? {
             return Ok(Some(rows::decode(verified(POSITION, stored.value(), &self.damage)?)?));
         }
-        if buffer.get(VALUE_LOG).is_none() {
-            return Ok(None);
-        }
-        // The header that names this commit also has the version, so no earlier release can meet a pointer.
-        self.blocks.set_version(VERSION_3);
-        Ok(Some(Position::default()))
+        Ok(buffer.get(VALUE_LOG).is_some().then(Position::default))
     }
 
     fn write_history(&self, table: &mut Table<'_>, buffer: &Buffer) -> Result<(), redb::Error> {
@@ -240,6 +236,26 @@ impl Redb {
     }
 }
 
+/// Passes on ascending rows a buffer at a time, each with the digest so far. Returns the last digest.
+fn read_buffers(rows: Rows<'_>, sink: Sink<'_, (Buffer, u64)>) -> io::Result<u64> {
+    let mut buffer = Vec::new();
+    let mut buffered = 0;
+    let mut digest = 0u64;
+    let mut rows = rows.peekable();
+    while let Some((key, value)) = rows.next().transpose()? {
+        digest = digest.wrapping_add(rows::hash(&key, &value));
+        buffered += key.len() + value.len() + 128;
+        buffer.push((key, Some(value)));
+        if buffered >= FILL_BYTES || rows.peek().is_none() {
+            if !sink((Buffer::from_iter(std::mem::take(&mut buffer)), digest)) {
+                break;
+            }
+            buffered = 0;
+        }
+    }
+    Ok(digest)
+}
+
 /// Each write converts a part of a file that began in format 2, in proportion to its own size. So the
 /// conversion delays no start, needs no second file, and continues after a crash.
 fn write_keys(mut keys: KeyWriter<'_>, buffer: &Buffer) -> Result<Position, redb::Error> {
@@ -254,5 +270,5 @@ fn write_keys(mut keys: KeyWriter<'_>, buffer: &Buffer) -> Result<Position, redb
 
 /// A write converts this many bytes for each byte of its own keys and values.
 const CONVERSION_FACTOR: usize = 2;
-/// The size of each transaction that fills a new file.
-const FILL_BYTES: usize = 32 << 20;
+/// The size of each transaction that fills a new file. Two are in memory at a time.
+const FILL_BYTES: usize = 16 << 20;

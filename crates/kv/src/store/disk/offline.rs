@@ -8,15 +8,15 @@ use quorate_raft::state_machine::Checkpoint;
 use redb::StorageBackend;
 
 use super::blocks::{Blocks, TRUNCATED};
-use super::compat::Format1;
 use super::files::{self, Format, Locked};
 use super::layout::Redb;
 use super::overlay::Overlay;
 use crate::Usage;
-use crate::store::damage::Damage;
+use crate::store::compat::format_1::Format1;
+use crate::store::damage::{Damage, invalid};
 use crate::store::rows::META;
 use crate::store::state::State;
-use crate::store::tables::{Tables, invalid};
+use crate::store::tables::Tables;
 
 /// What a store's file holds. The log may have later commands.
 #[derive(Clone, Debug)]

@@ -11,7 +11,7 @@ use super::blocks::BLOCK;
 
 /// Keeps writes in memory. redb's accesses start at the start of a block.
 #[derive(Debug)]
-pub(super) struct Overlay {
+pub(in crate::store) struct Overlay {
     file: Box<dyn StorageBackend>,
     changes: Mutex<Changes>,
     /// Receives the size of each read.
@@ -25,7 +25,7 @@ struct Changes {
 }
 
 impl Overlay {
-    pub(super) fn new(file: impl StorageBackend, reads: Option<Sender<usize>>) -> io::Result<Self> {
+    pub(in crate::store) fn new(file: impl StorageBackend, reads: Option<Sender<usize>>) -> io::Result<Self> {
         let changes = Mutex::new(Changes { length: file.len()?, blocks: BTreeMap::new() });
         Ok(Self { file: Box::new(file), changes, reads })
     }

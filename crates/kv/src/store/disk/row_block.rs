@@ -7,8 +7,8 @@ use std::io;
 
 use bytes::Bytes;
 
+use crate::store::damage::invalid;
 use crate::store::row_key::RowKey;
-use crate::store::tables::invalid;
 
 /// All rows but the last must fit 64 KiB.
 pub(super) fn encode(rows: &[(&RowKey, &Bytes)], block: &mut Vec<u8>) {

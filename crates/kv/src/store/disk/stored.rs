@@ -11,11 +11,11 @@ use redb::{AccessGuard, ReadableTable, TableError};
 use super::latency::Latency;
 use super::row_block;
 use super::table::{ROW_TABLES, Raw, ReadOnlyTable, verified, verified_in_place};
-use super::value_log::{MISSING, Pointer, VALUES};
+use super::value_log::{MISSING, OpenBlocks, Pointer, VALUES};
 use crate::store::damage::Damage;
 use crate::store::row_key::RowKey;
-use crate::store::rows::HISTORY;
-use crate::store::tables::{Rows, View};
+use crate::store::rows::{HISTORY, KEYS, Presence, RecordHead, ScannedHead};
+use crate::store::view::{Rows, View};
 
 /// A read transaction.
 pub(super) struct Stored {
@@ -49,16 +49,50 @@ impl Stored {
 
     /// The verified value of a row that is not of the history.
     fn value(&self, key: &[u8], stored: &[u8]) -> io::Result<Bytes> {
-        let Some(pointer) = Pointer::parse(stored, &self.damage)? else {
+        let Some(pointer) = Pointer::parse(key, stored, &self.damage)? else {
             return verified(key, stored, &self.damage);
         };
-        let values = self.values.as_ref().ok_or_else(|| self.damage.report(MISSING))?;
-        pointer.follow(key, values, &self.damage)
+        pointer.follow(key, self.values()?, &self.damage)
+    }
+
+    fn values(&self) -> io::Result<&ReadOnlyTable> {
+        self.values.as_ref().ok_or_else(|| self.damage.report(MISSING))
+    }
+
+    /// The verified head of a key's record. It calls `follow` only for a pointer of format 3.
+    fn scanned_head(
+        &self,
+        key: &[u8],
+        stored: &[u8],
+        follow: impl FnOnce(&Pointer) -> io::Result<Bytes>,
+    ) -> io::Result<ScannedHead> {
+        let of_whole = |record: &[u8]| {
+            RecordHead::decode(record).map(|head| ScannedHead { head, read_bytes: record.len() })
+        };
+        match Pointer::parse(key, stored, &self.damage)? {
+            Some(Pointer { head: Some(head), .. }) => Ok(ScannedHead { head, read_bytes: 0 }),
+            Some(pointer) => of_whole(&follow(&pointer)?),
+            None => of_whole(verified_in_place(key, stored, &self.damage)?),
+        }
+    }
+
+    /// A deletion is too short for the value log, so a pointer stands for a key that exists.
+    fn presence(&self, key: &[u8], stored: &[u8]) -> io::Result<Presence> {
+        if Pointer::parse(key, stored, &self.damage)?.is_some() {
+            return Ok(Presence::EXISTS);
+        }
+        let record = verified_in_place(key, stored, &self.damage)?;
+        Ok(Presence { read_bytes: record.len(), ..Presence::of(record)? })
+    }
+
+    /// The table that holds a row.
+    fn table(&self, key: &[u8]) -> &ReadOnlyTable {
+        &self.tables[ROW_TABLES[1..].partition_point(|table| table.start.first() <= key.first())]
     }
 
     fn rows<'a>(&'a self, table: &'a ReadOnlyTable, start: &[u8], end: &[u8]) -> redb::Result<Rows<'a>> {
-        let range = table.range(start..end)?;
-        Ok(Box::new(ReadAhead { stored: self, range, ahead: VecDeque::new(), count: 1 }))
+        let mut rows = ReadAhead::new(self, table.range(start..end)?, true);
+        Ok(Box::new(std::iter::from_fn(move || rows.next_with(ReadAhead::value))))
     }
 
     fn history<'a>(
@@ -85,7 +119,7 @@ impl Stored {
 
 impl View for Stored {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        let table = &self.tables[ROW_TABLES[1..].partition_point(|table| table.start.first() <= key.first())];
+        let table = self.table(key);
         if key.starts_with(&[HISTORY]) {
             let found = table.range(key..).and_then(|mut blocks| blocks.next().transpose());
             let Some((last, block)) = found.map_err(|error| self.damage.explain(error))? else {
@@ -113,6 +147,28 @@ impl View for Stored {
         Ok(Box::new(parts.into_iter().flatten()))
     }
 
+    fn head(&self, key: &[u8]) -> io::Result<Option<RecordHead>> {
+        let stored = self.table(key).get(key).map_err(|error| self.damage.explain(error))?;
+        let Some(stored) = stored else { return Ok(None) };
+        let follow = |pointer: &Pointer| pointer.follow(key, self.values()?, &self.damage);
+        let scanned = self.scanned_head(key, stored.value(), follow)?;
+        Ok(Some(scanned.head))
+    }
+
+    fn heads(&self, start: &[u8], end: &[u8]) -> io::Result<Rows<'_, ScannedHead>> {
+        let range = self.table(&[KEYS]).range(start..end).map_err(|error| self.damage.explain(error))?;
+        let mut rows = ReadAhead::new(self, range, false);
+        Ok(Box::new(std::iter::from_fn(move || rows.next_with(ReadAhead::head))))
+    }
+
+    fn presences(&self, start: &[u8], end: &[u8]) -> io::Result<Rows<'_, Presence>> {
+        let rows = self.table(&[KEYS]).range(start..end).map_err(|error| self.damage.explain(error))?;
+        Ok(Box::new(rows.map(|row| {
+            let (key, stored) = row.map_err(|error| self.damage.explain(error))?;
+            Ok((key.value().into(), self.presence(key.value(), stored.value())?))
+        })))
+    }
+
     fn damage(&self) -> Option<&Damage> {
         Some(&self.damage)
     }
@@ -127,39 +183,24 @@ impl View for Stored {
 struct ReadAhead<'a> {
     stored: &'a Stored,
     range: redb::Range<'a, Raw, Raw>,
+    blocks: OpenBlocks<'a>,
     ahead: VecDeque<redb::Result<StoredRow<'a>>>,
     /// How many rows it has last read ahead. That doubles each time, so a short scan reads little in vain.
     count: usize,
+    /// Whether it needs the value of a pointer that has a head.
+    has_values: bool,
 }
 
-impl ReadAhead<'_> {
-    fn read_ahead(&mut self, threads: usize) {
-        self.count = AHEAD_ROWS_MAX.min(2 * self.count);
-        let stored = self.stored;
-        let mut pointers = Vec::new();
-        let mut bytes = 0;
-        while self.ahead.len() < self.count && bytes < AHEAD_BYTES_MAX {
-            let Some(row) = self.range.next() else { break };
-            if let Ok((key, value)) = &row {
-                bytes += value.value().len();
-                if let Ok(Some(pointer)) = Pointer::parse(value.value(), &stored.damage) {
-                    pointers.push((RowKey::from(key.value()), pointer));
-                }
-            }
-            self.ahead.push_back(row);
-        }
-        let Some(values) = &stored.values else { return };
-        // This only fills the caches. `next` meets each error again.
-        run_on_threads(threads, pointers, |(key, pointer)| {
-            drop(pointer.follow(&key, values, &stored.damage))
-        });
+impl<'a> ReadAhead<'a> {
+    fn new(stored: &'a Stored, range: redb::Range<'a, Raw, Raw>, has_values: bool) -> Self {
+        Self { stored, range, blocks: OpenBlocks::default(), ahead: VecDeque::new(), count: 1, has_values }
     }
-}
 
-impl Iterator for ReadAhead<'_> {
-    type Item = io::Result<(RowKey, Bytes)>;
-
-    fn next(&mut self) -> Option<Self::Item> {
+    /// The next row, with what `read` makes of its key and its stored bytes.
+    fn next_with<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self, &[u8], &[u8]) -> io::Result<T>,
+    ) -> Option<io::Result<(RowKey, T)>> {
         if self.ahead.is_empty() {
             let threads = self.stored.read_threads();
             if threads > 1 {
@@ -168,9 +209,46 @@ impl Iterator for ReadAhead<'_> {
         }
         let row = self.ahead.pop_front().or_else(|| self.range.next())?;
         let row = row.map_err(|error| self.stored.damage.explain(error));
-        Some(row.and_then(|(key, stored)| {
-            Ok((key.value().into(), self.stored.value(key.value(), stored.value())?))
-        }))
+        Some(row.and_then(|(key, stored)| Ok((key.value().into(), read(self, key.value(), stored.value())?))))
+    }
+
+    fn value(&mut self, key: &[u8], stored: &[u8]) -> io::Result<Bytes> {
+        let damage = &self.stored.damage;
+        match Pointer::parse(key, stored, damage)? {
+            Some(pointer) => self.blocks.follow(&pointer, key, self.stored.values()?, damage),
+            None => verified(key, stored, damage),
+        }
+    }
+
+    fn head(&mut self, key: &[u8], stored: &[u8]) -> io::Result<ScannedHead> {
+        let file = self.stored;
+        file.scanned_head(key, stored, |pointer| {
+            self.blocks.follow(pointer, key, file.values()?, &file.damage)
+        })
+    }
+
+    fn read_ahead(&mut self, threads: usize) {
+        self.count = AHEAD_ROWS_MAX.min(2 * self.count);
+        let stored = self.stored;
+        let mut pointers = Vec::new();
+        let mut bytes = 0_usize;
+        while self.ahead.len() < self.count && bytes < AHEAD_BYTES_MAX {
+            let Some(row) = self.range.next() else { break };
+            if let Ok((key, value)) = &row {
+                bytes += value.value().len();
+                let pointer = Pointer::parse(key.value(), value.value(), &stored.damage).ok().flatten();
+                if let Some(pointer) = pointer.filter(|pointer| self.has_values || pointer.head.is_none()) {
+                    bytes = bytes.saturating_add(pointer.length as usize);
+                    pointers.push((RowKey::from(key.value()), pointer));
+                }
+            }
+            self.ahead.push_back(row);
+        }
+        let Some(values) = &stored.values else { return };
+        // This only fills the caches. `next_with` meets each error again.
+        run_on_threads(threads, pointers, |(key, pointer)| {
+            drop(pointer.follow(&key, values, &stored.damage))
+        });
     }
 }
 

@@ -3,6 +3,7 @@
 mod cold;
 mod crashes;
 mod damage;
+mod heads;
 mod value_log;
 
 use std::path::{Path, PathBuf};
@@ -23,12 +24,14 @@ use tempfile::TempDir;
 use super::blocks::Blocks;
 use super::files::Locked;
 use super::offline::examine;
-use super::{compat, layout, row_block};
+use super::{layout, row_block};
+use crate::store::compat::format_1;
 use crate::store::damage::Damage;
 use crate::store::snapshot;
 use crate::types::error::Refusal;
 use crate::types::message::{Command, Query, Reply, StoreCommand, StoreQuery};
-use crate::{Keys, Limits, Op, Store, Txn};
+use crate::types::txn::{Compare, ReadOnlyTxn};
+use crate::{Condition, Keys, Limits, Op, Store, Txn};
 
 /// The store in memory, and the place for the other.
 struct Model {
@@ -37,6 +40,8 @@ struct Model {
     /// How many commands it has applied. The 60th commits version 2, so that both formats and the conversion
     /// occur.
     commands: usize,
+    /// The command that commits version 3. It depends on the seed, so that short tests meet formats 3 and 4.
+    version_3_at: usize,
     path: PathBuf,
     _directory: TempDir,
 }
@@ -46,7 +51,8 @@ impl Model {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("store");
         let rng = Rng::from_seed(seed);
-        Self { memory: Store::in_memory(), rng, commands: 0, path, _directory: directory }
+        let version_3_at = if (seed + seed / 8) % 2 == 0 { 90 } else { 200 };
+        Self { memory: Store::in_memory(), rng, commands: 0, version_3_at, path, _directory: directory }
     }
 
     fn open(&self) -> Store {
@@ -90,6 +96,9 @@ impl Model {
             if self.commands == 60 {
                 self.commit_version_2(store)?;
             }
+            if self.commands == self.version_3_at {
+                self.commit_version_3(store)?;
+            }
             let command = self.command();
             let now = self.memory.machine.state.now + Duration::from_millis(50);
             let context = [ApplyContext::new(1, SystemTime::UNIX_EPOCH, now)];
@@ -104,6 +113,11 @@ impl Model {
         store.machine.migrate(1..=2, &ApplyContext::default())
     }
 
+    fn commit_version_3(&mut self, store: &mut Store) -> io::Result<()> {
+        self.memory.migrate(3..=3, &ApplyContext::default());
+        store.machine.migrate(3..=3, &ApplyContext::default())
+    }
+
     /// Panics at a wrong answer.
     fn compare(&mut self, store: &Store) -> io::Result<()> {
         let usage = self.memory.machine.state.usage;
@@ -111,7 +125,14 @@ impl Model {
         let history = |keys| Query::History { keys, from: (revision, Bytes::new()) };
         let range = Query::Range { keys: Keys::all(), revision: Some(revision), limit: 100 };
         let gets = (0..60).map(|key| Query::Get(vec![key].into()));
-        for query in gets.chain([Query::Usage, range, history(self.key().into()), history(Keys::all())]) {
+        let count = Query::Count { keys: Keys::all(), earlier: None };
+        let comparisons = (0..60_u8).map(|key| {
+            let condition = Condition::mod_revision([key], Compare::Greater, revision);
+            Query::Txn(ReadOnlyTxn(Txn::new().when(condition)))
+        });
+        let scans = [keys_only(None), keys_only(Some(revision)), count, range];
+        let others = [Query::Usage, history(self.key().into()), history(Keys::all())];
+        for query in comparisons.chain(gets).chain(scans).chain(others) {
             match store.query(StoreQuery(query.clone())).0 {
                 Reply::Refused(Refusal::Storage(cause)) => {
                     return Err(store.machine.check_damage().expect_err(&cause));
@@ -135,7 +156,7 @@ impl Model {
         let mut rest = self.memory.snapshot().slice(11..);
         let mut transaction = database.begin_write().unwrap();
         transaction.set_quick_repair(true);
-        let mut rows = transaction.open_table(compat::ROWS).unwrap();
+        let mut rows = transaction.open_table(format_1::ROWS).unwrap();
         while rest.len() > 4 {
             let [key, value] = [(); 2].map(|()| {
                 let length = rest.get_u32_le();
@@ -145,12 +166,16 @@ impl Model {
         }
         drop(rows);
         let checkpoint = Checkpoint::default().to_bytes();
-        transaction.open_table(compat::CHECKPOINT).unwrap().insert((), &checkpoint[..]).unwrap();
+        transaction.open_table(format_1::CHECKPOINT).unwrap().insert((), &checkpoint[..]).unwrap();
         transaction.commit().unwrap();
         let crashed = fs::read(&self.path).unwrap();
         drop(database);
         fs::write(&self.path, crashed).unwrap();
     }
+}
+
+fn keys_only(revision: Option<u64>) -> Query {
+    Query::Scan { keys: Keys::all(), revision, limit: 100, has_values: false, put_by: u64::MAX }
 }
 
 fn seeds(count: u64) -> impl Iterator<Item = u64> {
@@ -180,6 +205,10 @@ fn table(name: &str) -> TableDefinition<'_, &'static [u8], &'static [u8]> {
     TableDefinition::new(name)
 }
 
+fn hex(bytes: &[u8]) -> String {
+    String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}")))
+}
+
 /// Each stored row as its table, key and value.
 fn dump(path: &Path) -> Vec<String> {
     let database = raw(path);
@@ -187,7 +216,6 @@ fn dump(path: &Path) -> Vec<String> {
     let read = database.begin_read().unwrap();
     for name in read.list_tables().unwrap() {
         for (key, value) in read.open_table(table(name.name())).unwrap().iter().unwrap().map(Result::unwrap) {
-            let hex = |bytes: &[u8]| String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}")));
             // Raft's tests freeze the checkpoint, which follows the digest.
             let value = if key.value().is_empty() { &value.value()[..12] } else { value.value() };
             rows.push(format!("{} {} {}", name.name(), hex(key.value()), hex(value)));

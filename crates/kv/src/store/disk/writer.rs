@@ -12,7 +12,7 @@ use super::files::Files;
 use super::layout::Redb;
 use crate::store::buffer::Buffer;
 use crate::store::damage::Damage;
-use crate::store::tables::View;
+use crate::store::view::View;
 
 /// One durable transaction.
 pub(super) struct Write {

@@ -124,6 +124,7 @@ const _: fn(Command, Query, Reply, Event) = |command, query, reply, event| {
         | Command::ExemptTxn(_)
         | Command::ExemptGrant(_)
         | Command::SampleRevision(_)
+        | Command::RenewEach(_)
         | Command::Batch(_) => {}
     }
     match query {
@@ -136,6 +137,9 @@ const _: fn(Command, Query, Reply, Event) = |command, query, reply, event| {
         | Query::Originals { .. }
         | Query::Leases(_)
         | Query::Clock
+        | Query::Txn(_)
+        | Query::Count { .. }
+        | Query::LargeScan { .. }
         | Query::Batch(_) => {}
     }
     match reply {
@@ -151,6 +155,7 @@ const _: fn(Command, Query, Reply, Event) = |command, query, reply, event| {
         | Reply::Leases { .. }
         | Reply::Clock(_)
         | Reply::Revision(_)
+        | Reply::Count(_)
         | Reply::Batch(_) => {}
         Reply::Refused(refusal) => match refusal {
             Refusal::TooLarge { .. }

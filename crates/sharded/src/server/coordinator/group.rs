@@ -9,8 +9,8 @@ use quorate_partition::{BoxError, NodeId, PartitionId};
 use crate::protocol::{Acted, Action, Request};
 use crate::server::Shared;
 use crate::state::metadata::Command;
-use crate::state::metadata::recovery::{self, Source};
-use crate::state::range::{Assumption, Handover};
+use crate::state::metadata::recovery::{self, Assumption, Source};
+use crate::state::range::Handover;
 use crate::types::pace::Pace;
 
 /// A handle to a range's Raft group, through any of its replicas.

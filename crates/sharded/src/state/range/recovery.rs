@@ -4,55 +4,15 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use quorate_core::schema::Dropped;
-use serde::{Deserialize, Serialize};
 
-use super::{Contents, Page, Range, fingerprint};
-use crate::state::metadata::recovery::Source;
+use super::page::Page;
+use super::records::{RestoreState, RestoreStep, Salvage};
+use super::{Contents, Range, fingerprint};
+use crate::state::metadata::recovery::{Assumption, NOT_EMPTY, Source};
 use crate::types::codec::{decode, encode};
 use crate::types::shard::catch_panic;
 use crate::types::span::Span;
 use crate::{Context, Shard};
-
-/// Gives a range the keys that the map lists for it, after a forced recovery.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Assumption {
-    /// The recovery's generation, and the range's epoch in the map. It fences repeated and delayed ones.
-    pub(crate) stamp: (u64, u64),
-    pub(crate) keys: Span,
-    /// The epoch of a running split or merge, which the range may have applied already.
-    pub(crate) handover: Option<u64>,
-    pub(crate) source: Option<Source>,
-}
-
-/// What a recovered copy had of the keys after its range's own. It may be their last copy.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Salvage {
-    last_key: Bytes,
-    contents: Bytes,
-    digest: u64,
-    application_version: u32,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum RestoreStep {
-    /// Stops serving, if the range has never had a command. The ranges that split off wait too.
-    Close,
-    Import(Page),
-    /// Serves the imported state that has this digest.
-    Install(u64),
-}
-
-impl RestoreStep {
-    pub(crate) fn digest(&self) -> Option<u64> {
-        if let Self::Import(page) = self { Some(page.digest) } else { None }
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) enum RestoreState {
-    Awaited,
-    Done,
-}
 
 /// The encoded contents of some keys, in a backup.
 #[derive(Clone, PartialEq, Debug)]
@@ -143,11 +103,8 @@ impl<S: Shard> Range<S> {
         Ok(())
     }
 
-    /// The commands of the example store have no sessions.
     fn is_unused(&self) -> bool {
-        self.epoch == 0
-            && self.contents.sessions.clock() == 0
-            && S::RELEASED.is_none_or(|_| self.contents.state.bytes() == 0)
+        self.epoch == 0 && self.contents.sessions.clock() == 0 && !self.has_released_entries()
     }
 
     pub(crate) fn imported_part(&self, digest: u64) -> Result<Part, String> {
@@ -206,6 +163,3 @@ impl Part {
         Ok(state)
     }
 }
-
-pub(crate) const NOT_EMPTY: &str =
-    "the cluster has had commands; restore into a new one with `Config::await_restore`";

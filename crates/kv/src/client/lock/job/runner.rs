@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{Either, select};
-use quorate_core::Backoff;
+use quorate_core::{Backoff, Checkable, InvalidConfig};
 use quorate_driver::Handle;
 use quorate_driver::handle::{Events, Observer, ShutdownSignal, Stop, Task, Unhealthy, Watch};
 use quorate_raft::client::ClientError;
@@ -34,8 +34,24 @@ pub struct Runner {
     task: Arc<Task>,
 }
 
+impl Job {
+    /// Makes this process compete for the job, until the runner is shut down or dropped.
+    ///
+    /// # Errors
+    ///
+    /// The name, the interval, the timeout or the time to live is out of range.
+    ///
+    /// # Panics
+    ///
+    /// Panics outside a Tokio runtime.
+    pub fn start(self, kv: &Kv) -> Result<Runner, InvalidConfig> {
+        self.check()?;
+        Ok(Runner::spawn(kv, self))
+    }
+}
+
 impl Runner {
-    pub(super) fn spawn(kv: &Kv, job: Job) -> Self {
+    fn spawn(kv: &Kv, job: Job) -> Self {
         // A member that is behind can neither load nor record a run, so its job must pass on.
         let kv = kv.for_own_records().without_hedged_renewals();
         let name = job.name.as_str().into();
@@ -255,7 +271,9 @@ impl Worker {
         let task = AssertUnwindSafe(async { (self.job.task)(run).await }).catch_unwind();
         let limit = self.job.timeout.unwrap_or(Duration::MAX);
         match self.unless_shutdown(timeout(limit, task)).await? {
-            Ok(Ok(result)) => result.map_err(failed)?,
+            Ok(Ok(result)) => {
+                result.map_err(|error| failed(quorate_core::internal::with_sources(&*error)))?
+            }
             Ok(Err(panic)) => return Err(failed(Stop::from_panic(&*panic))),
             Err(_) => return Err(failed(format!("the run was cancelled after its timeout of {limit:?}"))),
         }

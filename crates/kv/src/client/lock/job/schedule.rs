@@ -5,7 +5,6 @@
 //! | `runs` | the number of the last successful run, in decimal |
 //! | `last` | that run's [`Record`], with its times on the store's replicated clock |
 //! | `failed` | the next run's last [failure](FailedRun), until that run succeeds |
-//! | `timer` | nothing, on a lease that ends when the next run is due. It stands in for a missing `last`. |
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -13,8 +12,10 @@ use std::time::{Duration, SystemTime};
 use quorate_raft::client::Consistency;
 use tokio::time::Instant;
 
-use super::{FailedRun, Job, LEASE_MIN, Success, key};
-use crate::lock::{Lock, through_outages};
+use super::{FailedRun, Job, Success, key};
+use crate::lock::Lock;
+use crate::lock::outages::through_outages;
+use crate::store::compat::{JOB_TIMER, job_timer_remaining};
 use crate::types::message::{Command, Query, Reply, unexpected};
 use crate::{Error, Kv, Op, Txn};
 
@@ -81,13 +82,7 @@ impl Schedule<'_> {
 
     /// Records a run. Returns `false` if the lock has passed on.
     pub(super) async fn save(&self, run: EndedRun) -> Result<bool, Error> {
-        loop {
-            match through_outages(|| self.try_save(run)).await {
-                // The timer has ended before its key was put, so the next attempt needs none.
-                Err(Error::LeaseNotFound(_)) => {}
-                result => return result,
-            }
-        }
+        through_outages(|| self.try_save(run)).await
     }
 
     /// Records that a run has failed, unless the lock has passed on.
@@ -103,13 +98,7 @@ impl Schedule<'_> {
         let failed = Op::delete(self.job.key("failed").as_str());
         let last = Op::put(self.job.key("last"), self.record_of(run, clock(self.kv).await?).to_string());
         let txn = Txn::new().when(self.lock.is_held()).then(runs).then(failed).then(last);
-        let remaining = self.interval.saturating_sub(run.began.elapsed());
-        let timer = if remaining.is_zero() {
-            Op::delete(self.job.key("timer").as_str())
-        } else {
-            Op::put_with_lease(self.job.key("timer"), "", self.kv.grant(remaining.max(LEASE_MIN)).await?)
-        };
-        Ok(self.kv.txn(txn.then(timer)).await?.succeeded)
+        Ok(self.kv.txn(txn).await?.succeeded)
     }
 
     /// `now` is the present on the record's clock.
@@ -135,15 +124,9 @@ impl Schedule<'_> {
 
     /// A record whose next run is due when the timer ends, for a job that is new or has no current record.
     async fn record_from_timer(&self, number: u64, now: Duration) -> Result<Record, Error> {
-        let timer = through_outages(|| self.kv.get(self.job.key("timer"))).await?;
-        let mut remaining = Duration::ZERO;
-        if let Some(lease) = timer.and_then(|entry| entry.lease) {
-            match through_outages(|| self.kv.time_to_live(lease)).await {
-                Ok(time) => remaining = time,
-                Err(Error::LeaseNotFound(_)) => {}
-                Err(error) => return Err(error),
-            }
-        }
+        let timer = through_outages(|| self.kv.get(self.job.key(JOB_TIMER))).await?;
+        let time_to_live = |lease| through_outages(move || self.kv.time_to_live(lease));
+        let remaining = job_timer_remaining(timer, time_to_live).await?;
         // The timer may be that of a longer interval.
         let elapsed = self.interval.saturating_sub(remaining);
         Ok(Record { number, began: now.saturating_sub(elapsed), ended: now, began_on_wall_clock: None })

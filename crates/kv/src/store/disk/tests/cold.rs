@@ -8,7 +8,8 @@ use super::*;
 use crate::store::disk::Disk;
 use crate::store::disk::blocks::Medium;
 use crate::store::disk::latency::{self, Latency};
-use crate::store::tables::{Tables, View};
+use crate::store::tables::Tables;
+use crate::store::view::View;
 
 /// Once it is armed, a read of a block of values ends only after a second one has begun.
 #[derive(Debug)]
@@ -168,4 +169,51 @@ fn a_cold_step_of_the_scrub_reads_few_of_the_scattered_values() {
     // The 32 KiB are 200 values. Without a cache, each takes several reads.
     assert!(reads.load(Ordering::Relaxed) < 100, "{reads:?} reads");
     while !tables.scrub(32 << 10).unwrap() {}
+}
+
+/// Opens a file with 240 values of 2,000 bytes, in 60 blocks. Adjacent keys are in different blocks, and the
+/// file has no cache. Also returns the number of its reads.
+fn scattered_values(model: &mut Model) -> (Redb, Arc<AtomicUsize>) {
+    let mut store = model.open();
+    model.commit_version_2(&mut store).unwrap();
+    for round in 0..3 {
+        let puts = (0..80).fold(Txn::new(), |txn, key| txn.then(Op::put([key, round], [key; 2000])));
+        store.machine.apply(vec![StoreCommand(Command::Txn(puts))], &[ApplyContext::default()]).unwrap();
+        flush(&mut store).unwrap();
+    }
+    drop(store);
+    let reads = Arc::new(AtomicUsize::new(0));
+    let medium = Counted { file: Locked::exclusive(&model.path).unwrap(), reads: Arc::clone(&reads) };
+    (Redb::open(medium, 0, &Damage::of(&model.path)).unwrap(), reads)
+}
+
+#[test]
+fn a_count_reads_no_block_of_values() {
+    let mut model = Model::new(1);
+    let (file, reads) = scattered_values(&mut model);
+    let view = file.view().unwrap();
+    reads.store(0, Ordering::Relaxed);
+    let keys = view.presences(b"k", b"l").unwrap().filter(|row| row.as_ref().unwrap().1.deleted.is_none());
+    assert_eq!(keys.count(), 240);
+    assert!(reads.load(Ordering::Relaxed) < 10, "{reads:?} reads");
+}
+
+#[test]
+fn a_scan_looks_up_each_block_of_values_once() {
+    let mut model = Model::new(1);
+    let (file, reads) = scattered_values(&mut model);
+    let view = file.view().unwrap();
+    reads.store(0, Ordering::Relaxed);
+    view.get(b"k\x28\x01").unwrap().unwrap();
+    let reads_of_a_get = reads.swap(0, Ordering::Relaxed);
+    let mut rows = view.range(b"k", b"l").unwrap();
+    for key in (0..80).flat_map(|key| [key; 3]) {
+        // A busy machine must not start the reading ahead, which relies on the cache.
+        note_reads(&file.blocks.latency, 500, 0, Duration::ZERO);
+        assert_eq!(rows.next().unwrap().unwrap().1.last(), Some(&key));
+    }
+    assert!(
+        reads.load(Ordering::Relaxed) <= 60 * reads_of_a_get,
+        "{reads:?} reads, and {reads_of_a_get} for a get"
+    );
 }

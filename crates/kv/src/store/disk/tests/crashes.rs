@@ -7,7 +7,8 @@ use super::layout::Redb;
 use super::*;
 use crate::store::buffer::Buffer;
 use crate::store::row_key::RowKey;
-use crate::store::rows;
+use crate::store::rows::{self, Record};
+use crate::types::wire;
 
 #[derive(Clone, Debug)]
 struct Device(Arc<Mutex<Contents>>);
@@ -99,9 +100,11 @@ fn repeated_power_losses_keep_each_finished_write_and_raise_no_alarm() {
                     // The file grows beyond one group of pages, and shrinks.
                     let longest = [4000, 9000, 1 << 20][rng.index(3)];
                     let row = |key| (rows::key_row(&[key]), Some(vec![key; rng.index(longest)].into()));
-                    // The power also fails while the file takes format 3.
+                    // The power also fails while the file takes formats 3 and 4.
                     let format_3 = (round >= 2).then(|| (rows::VALUE_LOG.into(), Some(Bytes::new())));
-                    let changes = Buffer::from_iter(format_3.into_iter().chain((1..5).map(row)));
+                    let format_4 = (round >= 7).then(|| (rows::HEADS.into(), Some(Bytes::new())));
+                    let formats = format_3.into_iter().chain(format_4);
+                    let changes = Buffer::from_iter(formats.chain((1..5).map(row)));
                     let hashes = changes
                         .range(&[], rows::END)
                         .map(|(key, value)| rows::hash(key, value.as_ref().unwrap()));
@@ -216,8 +219,13 @@ fn power_losses_during_the_conversion_and_the_reclaiming_keep_each_finished_writ
             if round >= 2 {
                 changes.insert(RowKey::from(rows::VALUE_LOG), Some(Bytes::new()));
             }
+            if round >= 9 {
+                changes.insert(RowKey::from(rows::HEADS), Some(Bytes::new()));
+            }
             for _ in 0..if round < 2 { 600 } else { 30 * round } {
-                let value = Bytes::from(vec![1 + round as u8; 100 + rng.index(1500)]);
+                let longest = if rng.index(20) == 0 { 9000 } else { 1500 };
+                let value = Bytes::from(vec![1 + round as u8; 100 + rng.index(longest)]);
+                let value = wire::encode(&Record { version: 1, value, ..Record::default() });
                 let key = (rng.index(700) as u16).to_be_bytes();
                 changes.insert(rows::key_row(&key), (rng.index(5) > 0).then_some(value));
             }
@@ -240,7 +248,9 @@ fn power_losses_during_the_conversion_and_the_reclaiming_keep_each_finished_writ
                 stored = next;
             }
             assert_eq!(found.digest, Some(digest(&stored)));
-            assert!(found.format == 3 || !stored.contains_key(rows::VALUE_LOG));
+            assert!(found.format >= 3 || !stored.contains_key(rows::VALUE_LOG));
+            assert!(found.format == 4 || !stored.contains_key(rows::HEADS));
+            assert!(found.format < 4 || round >= 9);
         }
     }
 }

@@ -1,7 +1,7 @@
 use quorate_test_support::harm::Harm;
 
 use super::*;
-use crate::store::tables::View;
+use crate::store::view::View;
 
 #[test]
 fn after_any_damage_each_answer_is_right_or_reports_corruption_and_a_restore_heals() {
@@ -134,7 +134,7 @@ fn a_wrong_path_a_foreign_file_and_a_newer_format_do_not_heal() {
     drop(model.filled());
     assert!(!Store::open(&model.path, 0).unwrap().machine.is_at_known_path());
     let mut newer = fs::read(&model.path).unwrap();
-    newer[15] = 4;
+    newer[15] = 5;
     let checksum = xxhash_rust::xxh3::xxh3_64(&newer[..4092]) as u32;
     newer[4092..4096].copy_from_slice(&checksum.to_le_bytes());
     let other = model.path.with_file_name("other");

@@ -3,7 +3,7 @@ use redb::ReadableTableMetadata;
 use super::*;
 
 /// Applies the operations to both stores, and flushes.
-fn write(model: &mut Model, store: &mut Store, operations: impl Iterator<Item = Op>) {
+pub(super) fn write(model: &mut Model, store: &mut Store, operations: impl Iterator<Item = Op>) {
     let commands = Vec::from_iter(operations.map(|op| StoreCommand(Command::Txn(Txn::new().then(op)))));
     let context = vec![ApplyContext::default(); commands.len()];
     model.memory.apply_with(commands.clone(), &context);
@@ -11,13 +11,13 @@ fn write(model: &mut Model, store: &mut Store, operations: impl Iterator<Item = 
 }
 
 /// A copy of the open file is what a crash leaves.
-fn crashed(model: &Model) -> PathBuf {
+pub(super) fn crashed(model: &Model) -> PathBuf {
     let copy = model.path.with_extension("copy");
     fs::copy(&model.path, &copy).unwrap();
     copy
 }
 
-fn stats(path: &Path, name: &str) -> redb::TableStats {
+pub(super) fn stats(path: &Path, name: &str) -> redb::TableStats {
     raw(path).begin_read().unwrap().open_table(table(name)).unwrap().stats().unwrap()
 }
 
@@ -120,16 +120,16 @@ fn the_layout_of_format_3_is_frozen() {
 }
 
 /// What `reclaim_space` does.
-fn rewrite(store: &mut Store) {
+pub(super) fn rewrite(store: &mut Store) {
     flush(store).unwrap();
     store.machine.state.tables.database.as_mut().unwrap().rewrite().unwrap().unwrap();
 }
 
-fn format(model: &Model) -> u8 {
+pub(super) fn format(model: &Model) -> u8 {
     examine(&crashed(model), true, &mut drop).unwrap().format
 }
 
-fn puts(keys: std::ops::Range<u16>, byte: u8) -> impl Iterator<Item = Op> {
+pub(super) fn puts(keys: std::ops::Range<u16>, byte: u8) -> impl Iterator<Item = Op> {
     keys.map(move |key| Op::put(key.to_be_bytes(), vec![byte; 200]))
 }
 
@@ -147,7 +147,12 @@ fn rewrites_and_restores_give_a_file_the_format_of_its_rows() {
     rewrite(&mut store);
     assert_eq!(format(&model), 3);
     let upgraded = model.memory.snapshot();
-    for (snapshot, expected) in [(backup, 2), (upgraded, 3)] {
+
+    model.commit_version_3(&mut store).unwrap();
+    rewrite(&mut store);
+    assert_eq!(format(&model), 4);
+    let latest = model.memory.snapshot();
+    for (snapshot, expected) in [(backup, 2), (latest, 4), (upgraded, 3)] {
         model.memory.restore(snapshot).unwrap();
         model.restore(&mut store).unwrap();
         write(&mut model, &mut store, puts(20..70, 2));
@@ -201,6 +206,9 @@ fn many_segments_survive_the_conversion_crashes_rewrites_and_restores() {
         for round in 0..12 {
             if round == 2 {
                 model.commit_version_2(&mut store).unwrap();
+            }
+            if round == 6 {
+                model.commit_version_3(&mut store).unwrap();
             }
             let count = if round < 2 { 1500 } else { [5, 60, 1200][round % 3] };
             let operations = (0..count).map(|_| {

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use redb::ReadableTable;
 
-use super::{MISSING, Pointer, SEGMENTS};
+use super::{BAD_NUMBER, MISSING, Pointer, SEGMENTS};
 use crate::store::damage::Damage;
 use crate::store::disk::row_block;
 use crate::store::disk::table::{Table, insert, insert_blocks, verified};
@@ -141,9 +141,7 @@ impl<'a> Segments<'a> {
     }
 
     fn number(&self, key: &[u8]) -> std::io::Result<u64> {
-        key.try_into()
-            .map(u64::from_be_bytes)
-            .map_err(|_| self.damage.report("a value's number is malformed"))
+        key.try_into().map(u64::from_be_bytes).map_err(|_| self.damage.report(BAD_NUMBER))
     }
 }
 

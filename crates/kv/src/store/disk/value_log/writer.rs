@@ -4,11 +4,11 @@ use bytes::Bytes;
 use redb::ReadableTable;
 
 use super::segments::{SEGMENT_VALUES, Segments};
-use super::{POINTER, Pointer, VALUES};
+use super::{LARGE, MISSING, POINTER, Pointer, VALUES};
 use crate::store::damage::Damage;
 use crate::store::disk::table::{CHECKSUM_BYTES, Table, checksum, insert_blocks, verified};
 use crate::store::row_key::RowKey;
-use crate::store::rows::{self, SEPARATED_BYTES};
+use crate::store::rows::{self, RecordHead, SEPARATED_BYTES};
 use crate::types::wire::{Reader, Wire, wire_struct};
 
 /// How far a file's value log has come. A file without one is in format 2.
@@ -33,6 +33,8 @@ pub(in crate::store::disk) struct KeyWriter<'a> {
     values: Table<'a>,
     segments: Segments<'a>,
     position: Position,
+    /// Whether the file is in format 4.
+    has_heads: bool,
     /// The new values of the last segment, by their numbers, which are not in blocks yet.
     pending: Vec<(RowKey, Bytes)>,
     scratch: Vec<u8>,
@@ -44,11 +46,21 @@ impl<'a> KeyWriter<'a> {
         transaction: &'a redb::WriteTransaction,
         keys: Table<'a>,
         position: Position,
+        has_heads: bool,
         damage: &'a Damage,
     ) -> Result<Self, redb::Error> {
         let values = transaction.open_table(VALUES)?;
         let segments = Segments::open(transaction, damage)?;
-        Ok(Self { keys, values, segments, position, pending: Vec::new(), scratch: Vec::new(), damage })
+        Ok(Self {
+            keys,
+            values,
+            segments,
+            position,
+            has_heads,
+            pending: Vec::new(),
+            scratch: Vec::new(),
+            damage,
+        })
     }
 
     /// Puts a row, or deletes it for `None`.
@@ -65,8 +77,11 @@ impl<'a> KeyWriter<'a> {
             None => self.keys.remove(key)?,
         };
         let Some(replaced) = replaced else { return Ok(()) };
-        if let Some(pointer) = Pointer::parse(replaced.value(), self.damage)? {
+        let Some(pointer) = Pointer::parse(key, replaced.value(), self.damage)? else { return Ok(()) };
+        if pointer.number < LARGE {
             self.segments.note_dead(&pointer);
+        } else if self.values.remove(&pointer.number.to_be_bytes()[..])?.is_none() {
+            return Err(self.damage.report(MISSING).into());
         }
         Ok(())
     }
@@ -109,7 +124,7 @@ impl<'a> KeyWriter<'a> {
             self.keys.remove(&key[..])?;
         }
         for (key, stored) in rows {
-            if Pointer::parse(stored, self.damage)?.is_some() {
+            if Pointer::parse(key, stored, self.damage)?.is_some() {
                 self.keys.insert(&key[..], &stored[..])?;
             } else {
                 self.set(key, Some(&verified(key, stored, self.damage)?))?;
@@ -121,17 +136,26 @@ impl<'a> KeyWriter<'a> {
     /// Leaves in `scratch` what the tree of keys stores for a row.
     fn encode(&mut self, key: &[u8], value: &Bytes) -> redb::Result {
         assert_ne!(value.first(), Some(&POINTER), "a row's value starts with its version");
-        self.scratch.clear();
         let checksum = checksum(key, value);
-        if !SEPARATED_BYTES.contains(&value.len()) {
+        let is_large = self.has_heads && value.len() > *SEPARATED_BYTES.end();
+        if !is_large && !SEPARATED_BYTES.contains(&value.len()) {
+            self.scratch.clear();
             self.scratch.extend_from_slice(value);
             self.scratch.extend_from_slice(&checksum);
             return Ok(());
         }
-        let pointer = Pointer { number: self.position.next_number, length: value.len() as u64, checksum };
-        pointer.write(&mut self.scratch);
-        self.segments.note_stored(&pointer);
-        self.pending.push((RowKey::from(&pointer.number.to_be_bytes()[..]), value.clone()));
+        let number = if is_large { LARGE | self.position.next_number } else { self.position.next_number };
+        // A record that does not decode gets no head, and so fails where it is read.
+        let head = if self.has_heads { RecordHead::decode(value).ok() } else { None };
+        let pointer = Pointer { number, length: value.len() as u64, checksum, head };
+        pointer.encode(key, &mut self.scratch);
+        let number = RowKey::from(&number.to_be_bytes()[..]);
+        if is_large {
+            insert_blocks(&mut self.values, std::iter::once((&number, value)))?;
+        } else {
+            self.segments.note_stored(&pointer);
+            self.pending.push((number, value.clone()));
+        }
         self.position.next_number += 1;
         if self.position.next_number % SEGMENT_VALUES == 0 {
             self.write_pending()?;

@@ -1,5 +1,4 @@
-//! The other calls and answers, as release 0.1.3 sends them. Each text file has the escaped bytes of one on
-//! each line.
+//! The other calls and answers. Each text file has the escaped bytes of one on each line.
 
 use std::time::Duration;
 
@@ -10,9 +9,9 @@ use super::line;
 use crate::protocol::{
     Acted, Action, Activity, Admin, ReplicaState, Report, Reports, Request, Served, Target, frame, unframe,
 };
-use crate::state::metadata::recovery::Source;
+use crate::state::metadata::recovery::{Assumption, Source};
 use crate::state::metadata::{Group, Health, Member, Metadata, Process, Rejection, Replicas, Restore, State};
-use crate::state::range::{Assumption, Handover, Offspring, Page, RestoreStep, Ticket};
+use crate::state::range::{Handover, Offspring, Page, RestoreStep, Ticket};
 use crate::types::span::Span;
 
 #[test]

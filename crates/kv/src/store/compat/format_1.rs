@@ -6,27 +6,27 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition, TableError};
 
-use super::blocks::TRUNCATED;
-use super::overlay::Overlay;
-use super::{FOREIGN, SCAN_CACHE_BYTES};
-use crate::store::damage::Damage;
+use crate::store::damage::{Damage, invalid};
+use crate::store::disk::blocks::{FOREIGN, SCAN_CACHE_BYTES, TRUNCATED};
+use crate::store::disk::overlay::Overlay;
 use crate::store::snapshot;
-use crate::store::tables::{Rows, invalid};
+use crate::store::view::Rows;
 
-pub(super) const ROWS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("quorate-kv rows 1");
-pub(super) const CHECKPOINT: TableDefinition<(), &[u8]> = TableDefinition::new("quorate-kv checkpoint 1");
+pub(in crate::store) const ROWS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("quorate-kv rows 1");
+pub(in crate::store) const CHECKPOINT: TableDefinition<(), &[u8]> =
+    TableDefinition::new("quorate-kv checkpoint 1");
 
-pub(super) struct Format1 {
+pub(in crate::store) struct Format1 {
     /// `None` after a crash before the first commit.
     rows: Option<ReadOnlyTable<&'static [u8], &'static [u8]>>,
-    pub(super) checkpoint: Option<Vec<u8>>,
+    pub(in crate::store) checkpoint: Option<Vec<u8>>,
     damage: Damage,
     _database: redb::Database,
 }
 
 impl Format1 {
     /// Verifies the whole file with redb's checksums, which are the only ones that it has.
-    pub(super) fn open(file: Overlay, damage: &Damage) -> io::Result<Self> {
+    pub(in crate::store) fn open(file: Overlay, damage: &Damage) -> io::Result<Self> {
         let open = || -> Result<Self, redb::Error> {
             let database = redb::Database::builder()
                 .set_cache_size(SCAN_CACHE_BYTES)
@@ -53,7 +53,7 @@ impl Format1 {
     }
 
     /// The rows from `start`, as the tables now hold them.
-    pub(super) fn rows(&self, start: &[u8]) -> io::Result<Rows<'_>> {
+    pub(in crate::store) fn rows(&self, start: &[u8]) -> io::Result<Rows<'_>> {
         let rows = self.rows.as_ref().map(|rows| rows.range(start..)).transpose();
         Ok(Box::new(rows.map_err(|error| self.damage.explain(error))?.into_iter().flatten().map(|row| {
             let (key, value) = row.map_err(|error| self.damage.explain(error))?;
