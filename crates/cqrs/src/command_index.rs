@@ -8,6 +8,7 @@
 //! race with a writer.
 
 use futures_util::future::try_join_all;
+use quorate_core::internal::with_sources;
 use sha2::{Digest, Sha256};
 
 use crate::commit::StoredCheckpoint;
@@ -53,7 +54,7 @@ impl CommandIndex<'_> {
             found |= commits.iter().any(is_match);
             if saving && !last.is_provisional() {
                 if let Err(error) = self.save(&commits, last).await {
-                    tracing::warn!(stream = %self.stream, %error, "cannot save the index of command IDs");
+                    tracing::warn!(stream = %self.stream, error = %with_sources(&error), "cannot save the index of command IDs");
                     saving = false;
                 }
             }

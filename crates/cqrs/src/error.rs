@@ -13,6 +13,8 @@ type Source = Arc<dyn std::error::Error + Send + Sync>;
 
 /// An error from a store, a projection or an inbox. [`outcome`](Self::outcome) says whether a write took
 /// effect.
+///
+/// The text leaves out the [`source`](std::error::Error::source), so print the whole chain, as anyhow does.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -48,7 +50,7 @@ pub enum Error {
 
     /// A value cannot be written as JSON and read back, such as a float that is NaN, or `Some(None)`.
     /// Nothing was stored.
-    #[error("cannot store a value that does not survive conversion to JSON and back: {source}")]
+    #[error("cannot store a value that does not survive conversion to JSON and back")]
     #[non_exhaustive]
     Encode {
         /// The serde error.
@@ -56,7 +58,7 @@ pub enum Error {
     },
 
     /// A stored event does not fit the event type.
-    #[error("cannot decode event {version} of {stream}: {source}")]
+    #[error("cannot decode event {version} of {stream}")]
     #[non_exhaustive]
     Decode {
         /// The stream.
@@ -89,7 +91,7 @@ pub enum Error {
     /// A projection did not reach a position in time. The write that it waited for is still stored.
     #[error(
         "timed out waiting for position {position}: the projection is at {reached}{}",
-        .source.as_ref().map(|error| format!(" and is failing: {error}")).unwrap_or_default()
+        if .source.is_some() { " and is failing" } else { "" }
     )]
     #[non_exhaustive]
     Timeout {
@@ -109,7 +111,7 @@ pub enum Error {
     Stopped,
 
     /// A handler of the application failed. Its transaction was rolled back.
-    #[error("the handler failed, and nothing was changed: {source}")]
+    #[error("the handler failed, and nothing was changed")]
     #[non_exhaustive]
     Handler {
         /// The handler's error.
@@ -125,7 +127,7 @@ pub enum Error {
     },
 
     /// The disk, database, server or broker failed or did not answer in time.
-    #[error("storage failed (outcome: {outcome}): {source}")]
+    #[error("storage failed (outcome: {outcome})")]
     #[non_exhaustive]
     Storage {
         /// Whether the write may have taken effect.

@@ -1,8 +1,3 @@
-//! [stores]: manual::stores
-//! [monitor]: manual::operations#monitor
-//! [operations]: manual::operations
-//! [design]: manual::design
-//!
 #![cfg_attr(feature = "wal", doc = include_str!("../README.md"))]
 #![cfg_attr(
     not(feature = "wal"),
@@ -13,6 +8,7 @@
 mod aggregate;
 mod command_index;
 mod commit;
+mod compat;
 mod error;
 pub mod handle;
 pub mod manual;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::time::Duration;
 
+use quorate_core::internal::with_sources;
 use quorate_core::{Backoff, Jitter, Rng};
 use quorate_messaging::internal::encode_json;
 use serde::de::DeserializeOwned;
@@ -12,6 +13,7 @@ use serde_json::value::RawValue;
 
 use crate::command_index::{CommandIndex, RECENT_IDS, digest, has_key};
 use crate::commit::StoredCheckpoint;
+use crate::compat::omits_erased_ids;
 use crate::snapshot::decode_state;
 use crate::store::PROVISIONAL;
 use crate::{Aggregate, Checkpoint, CommandError, Commit, Error, EventStore, StreamId};
@@ -225,7 +227,8 @@ impl<A: Aggregate> Repository<A> {
 
     async fn load_snapshot(&self, stream: &StreamId) -> Result<Option<Replay<A>>, Error> {
         let Some(snapshots) = &self.snapshots else { return Ok(None) };
-        let ignore = |error: &Error| tracing::warn!(%stream, %error, "ignoring a snapshot");
+        let ignore =
+            |error: &Error| tracing::warn!(%stream, error = %with_sources(error), "ignoring a snapshot");
         let Ok(Some(snapshot)) = self.store.get(&snapshot_key(stream)).await.inspect_err(ignore) else {
             return Ok(None);
         };
@@ -237,10 +240,7 @@ impl<A: Aggregate> Repository<A> {
         else {
             return Ok(None);
         };
-        if self.store.can_erase()
-            && !has_erased_ids
-            && self.store.read_stream(stream, 1, 1).await?.iter().any(Commit::is_erased)
-        {
+        if !has_erased_ids && omits_erased_ids(&self.store, stream).await? {
             return Ok(None);
         }
         let state = (snapshots.decode)(state.get()).map_err(Error::encode).inspect_err(ignore).ok();
@@ -251,7 +251,7 @@ impl<A: Aggregate> Repository<A> {
     // The reference is unique so that the future is `Send` for a state that is not `Sync`.
     async fn save_snapshot(&self, stream: &StreamId, replay: &mut Replay<A>) {
         if let Err(error) = self.try_save_snapshot(stream, replay).await {
-            tracing::warn!(%stream, %error, "cannot save a snapshot");
+            tracing::warn!(%stream, error = %with_sources(&error), "cannot save a snapshot");
         }
     }
 

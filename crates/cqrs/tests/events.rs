@@ -3,6 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use proptest::prelude::*;
+use quorate_core::internal::with_sources;
 use quorate_cqrs::store::{Backend, Memory};
 use quorate_cqrs::{BoxError, Commit, Error, Event, EventStore, Repository, Schema};
 use serde::{Deserialize, Serialize};
@@ -55,10 +56,11 @@ async fn an_event_that_cannot_be_read_is_an_error_that_names_it() {
     let error = Repository::<Account>::new(&store).load("alice").await.unwrap_err();
     let text =
         "cannot decode event 2 of account \"alice\": it has schema version 3, but this build reads up to 1";
-    assert_eq!(error.to_string(), text);
+    assert_eq!(with_sources(&error), text);
+    assert_eq!(error.to_string(), "cannot decode event 2 of account \"alice\"", "the source has the cause");
 
     let note = store.append(&stream("bob"), 0, &[Note("x".into())]).await.unwrap();
-    assert!(note.events::<Moved>().unwrap_err().to_string().ends_with("not a number"));
+    assert!(with_sources(&note.events::<Moved>().unwrap_err()).ends_with("not a number"));
 }
 
 #[tokio::test]
@@ -209,7 +211,7 @@ async fn an_exact_event_is_not_read_without_a_stored_field() {
         const SCHEMA: Schema = if IS_EXACT { Schema::exact() } else { Schema::lenient() };
     }
     let commit = EventStore::memory().append(&stream("a"), 0, &[Moved { cents: 7 }]).await.unwrap();
-    assert!(commit.events::<Renamed<true>>().unwrap_err().to_string().contains("`cents`"));
+    assert!(with_sources(&commit.events::<Renamed<true>>().unwrap_err()).contains("`cents`"));
     assert_eq!(commit.events::<Renamed<false>>().unwrap()[0].amount, None);
 }
 
@@ -236,7 +238,7 @@ async fn by_default_an_event_is_not_read_without_a_field_that_has_a_value() {
     let unset = store.append(&stream("a"), 0, &[Newer { cents: 7, is_test: None }]).await.unwrap();
     assert_eq!(unset.events::<Moved>().unwrap(), [Moved { cents: 7 }]);
     let set = store.append(&stream("a"), 1, &[Newer { cents: 7, is_test: Some(false) }]).await.unwrap();
-    let error = set.events::<Moved>().unwrap_err().to_string();
+    let error = with_sources(&set.events::<Moved>().unwrap_err());
     assert!(error.contains("is_test") && error.contains("removed"), "{error}");
     assert_eq!(set.events::<Slimmer>().unwrap()[0].amount, 7);
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_core::internal::with_sources;
 use quorate_cqrs::{Error, EventStore, MemoryView, Projector};
 use tokio::time::Instant;
 
@@ -26,7 +27,7 @@ async fn an_undecodable_event_stops_the_view_and_is_reported() {
     store.append(&stream("bob"), 0, &[Note("x".into())]).await.unwrap();
     deposit(&store, "alice", 1).await;
     let projector = Projector::start(&store, view.clone());
-    let error = projector.catch_up(PATIENCE).await.unwrap_err().to_string();
+    let error = with_sources(&projector.catch_up(PATIENCE).await.unwrap_err());
     assert!(error.contains("is at 1 and is failing: cannot decode event 1 of account \"bob\""), "{error}");
     assert_eq!(view.read(|balances| balances["alice"]), 1);
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use quorate_core::internal::with_sources;
 use quorate_cqrs::handle::{Handle, ProjectorEvent};
 use quorate_cqrs::{Error, EventStore, Projector, Relay};
 use quorate_messaging::settings::{GroupConfig, TopicConfig};
@@ -105,7 +106,7 @@ async fn a_full_queue_holds_the_relay_back_and_loses_nothing() {
         deposit(&store, "alice", amount).await;
     }
     let projector = Projector::start(&store, relay(&store, &queue));
-    assert!(projector.catch_up(PATIENCE).await.unwrap_err().to_string().contains("is full"));
+    assert!(with_sources(&projector.catch_up(PATIENCE).await.unwrap_err()).contains("is full"));
     let mut received = BTreeSet::new();
     for _ in 0..10 {
         received.extend(drain(&queue).await.iter().map(|message| message.body));

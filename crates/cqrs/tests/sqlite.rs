@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use quorate_core::internal::with_sources;
 use quorate_cqrs::sqlite::rusqlite::{Connection, Transaction};
 use quorate_cqrs::sqlite::{Database, Inbox, View};
 use quorate_cqrs::{BoxError, Checkpoint, Error, EventStore, Projection, Projector};
@@ -81,7 +82,7 @@ async fn a_failing_handler_rolls_back_rows_and_checkpoint() {
         let projector = Projector::start(&store, view.clone());
         let error = projector.catch_up(Duration::from_secs(1)).await.unwrap_err();
         assert!(
-            matches!(error, Error::Timeout { reached: 2, .. }) && error.to_string().contains("a bug"),
+            matches!(error, Error::Timeout { reached: 2, .. }) && with_sources(&error).contains("a bug"),
             "{error}"
         );
         assert!(matches!(view.query(3, Duration::ZERO, total).await, Err(Error::Timeout { reached: 2, .. })));
@@ -121,7 +122,7 @@ async fn a_bad_schema_or_file_is_a_clear_error() {
 
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "some text that is not a database").unwrap();
-    assert!(Database::open(&file).await.unwrap_err().to_string().contains("not a database"));
+    assert!(with_sources(&Database::open(&file).await.unwrap_err()).contains("not a database"));
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use quorate_core::internal::with_sources;
 use quorate_cqrs::store::Wal;
 use quorate_cqrs::{Error, EventStore, Outcome, Projector, Repository};
 use quorate_wal::simulated::CrashFates;
@@ -46,7 +47,7 @@ async fn the_directory_is_locked_until_the_last_handle_is_gone() {
     let projector = Projector::start(&store, balances());
     projector.catch_up(PATIENCE).await.unwrap();
     drop(store);
-    assert!(EventStore::open(&directory).await.unwrap_err().to_string().contains("in use"));
+    assert!(with_sources(&EventStore::open(&directory).await.unwrap_err()).contains("in use"));
     projector.shutdown().await;
 
     let store = EventStore::new(Wal::open(&directory).await.unwrap());
@@ -108,7 +109,7 @@ fn assert_damage_is_reported(disk: &SimulatedDisk) {
             disk.flip_bit(&name, at as u64 * 8);
         }
     }
-    assert!(open(disk).unwrap_err().to_string().contains("damaged"));
+    assert!(with_sources(&open(disk).unwrap_err()).contains("damaged"));
 }
 
 #[tokio::test]

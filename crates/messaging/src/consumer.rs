@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream};
+use quorate_core::internal::with_sources;
 
 use crate::broker::{Lease, Session, Settlement};
 use crate::error::Result;
@@ -96,7 +97,7 @@ impl<T: Payload> Consumer<T> {
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<Result<Delivery<T>>> {
         loop {
             if let Some(Err(error)) = ready!(poll_slot(&mut self.rejecting, context)) {
-                tracing::warn!(%error, "cannot give a message back; its lease will time out");
+                tracing::warn!(error = %with_sources(&error), "cannot give a message back; its lease will time out");
             }
             if let Some(session) = ready!(poll_slot(&mut self.joining, context)) {
                 self.session = Some(session?);

@@ -8,6 +8,8 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a call failed. [`outcome`](Error::outcome) says whether it may have taken effect.
+///
+/// The text leaves out the [`source`](std::error::Error::source), so print the whole chain, as anyhow does.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -78,15 +80,15 @@ pub enum Error {
     },
 
     /// [`Payload::encode`](crate::Payload::encode) failed.
-    #[error("cannot encode the message: {0}")]
+    #[error("cannot encode the message")]
     Encode(#[source] Arc<dyn std::error::Error + Send + Sync>),
 
     /// The embedded broker cannot open its log, or has stopped after an I/O error.
-    #[error("message storage failed: {0}")]
+    #[error("message storage failed")]
     Storage(#[source] Arc<dyn std::error::Error + Send + Sync>),
 
     /// The server did not answer in time. A later call may succeed.
-    #[error("the broker is unavailable (outcome: {outcome}): {source}")]
+    #[error("the broker is unavailable (outcome: {outcome})")]
     Unavailable {
         /// Whether the request may have taken effect.
         outcome: Outcome,
@@ -95,7 +97,7 @@ pub enum Error {
     },
 
     /// The server refused the request for a reason that has no variant of its own.
-    #[error("the broker refused the request: {0}")]
+    #[error("the broker refused the request")]
     Refused(#[source] Arc<dyn std::error::Error + Send + Sync>),
 
     /// The broker cannot carry out this operation.
@@ -132,23 +134,6 @@ impl Error {
 }
 
 quorate_core::impl_has_outcome!(Error);
-
-/// The messages of an error and of its sources, joined by colons.
-pub(crate) fn with_sources(error: &(dyn std::error::Error + 'static)) -> String {
-    /// Ends a chain that leads back to itself.
-    const SOURCES_MAX: usize = 32;
-
-    let mut text = error.to_string();
-    for source in std::iter::successors(error.source(), |error| error.source()).take(SOURCES_MAX) {
-        let message = source.to_string();
-        // Many errors repeat their source in their own message.
-        if !text.contains(&message) {
-            text.push_str(": ");
-            text.push_str(&message);
-        }
-    }
-    text
-}
 
 /// Fails with [`Error::Invalid`] unless `holds`.
 pub(crate) fn ensure(holds: bool, field: &'static str, reason: impl FnOnce() -> String) -> Result<()> {

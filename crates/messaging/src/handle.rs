@@ -1,5 +1,6 @@
 //! What a broker and a [`RunningWorker`] report through [`Handle`].
 
+use quorate_core::internal::with_sources;
 pub use quorate_driver::handle::{Events, Handle, Lagged, Stop, Unhealthy, Watch};
 use quorate_driver::handle::{Observer, Task};
 pub use quorate_driver::{Checkable, HasOutcome, InvalidConfig, Outcome};
@@ -123,7 +124,7 @@ impl Handle for RunningWorker {
         self.task.health()?;
         match self.observer.status() {
             WorkerStatus { outage: Some(error), .. } | WorkerStatus { error: Some(error), .. } => {
-                Err(Unhealthy::new(format!("cannot fetch messages: {error}")))
+                Err(Unhealthy::new(format!("cannot fetch messages: {}", with_sources(&error))))
             }
             WorkerStatus { deferral: Some(reason), .. } => {
                 Err(Unhealthy::new(format!("a message waits for a newer worker: {reason}")))

@@ -1,19 +1,5 @@
-//! [durability]: manual::jetstream#durability
-//! [changing a message]: manual::operations#change-a-message
-//! [crashes]: manual::operations#a-message-that-crashes-its-worker
-//! [full disk]: manual::operations#full-disk
-//! [resources of the embedded broker]: manual::operations#resources-of-the-embedded-broker
-//! [operations]: manual::operations
-//! [design]: manual::design
-//! [jetstream]: manual::jetstream
-//! [lag gauges and counters]: #repository
-//! [older servers]: manual::design#older-servers
-//! [what the client adds]: manual::design#what-the-client-adds
-//!
 #![cfg_attr(feature = "wal", doc = include_str!("../README.md"))]
 #![cfg_attr(not(feature = "wal"), doc = "Work queues and publish/subscribe with at-least-once delivery.")]
-//!
-//! <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

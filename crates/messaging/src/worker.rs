@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use quorate_core::internal::with_sources;
 use quorate_core::{Checkable, InvalidConfig};
 use quorate_driver::handle::{Publisher, Task};
 use tokio::sync::watch;
@@ -180,7 +181,7 @@ impl<T: Payload> Worker<T> {
         let drain = async {
             let Some(session) = session else { return };
             if let Err(error) = session.drain().await {
-                tracing::warn!(%error, "cannot give back the fetched messages; their leases will time out");
+                tracing::warn!(error = %with_sources(&error), "cannot give back the fetched messages; their leases will time out");
             }
         };
         let mut finished = pin!(futures_util::future::join(drain, tasks.join_all()));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use proptest::prelude::*;
+use quorate_core::internal::with_sources;
 use quorate_messaging::settings::{GroupConfig, Order, TopicConfig};
 use quorate_messaging::{Broker, Embedded, Error, Message, Outcome, Raw, Topic};
 use quorate_wal::{Config, Log, SimulatedDisk};
@@ -228,7 +229,9 @@ async fn directory_is_locked_while_open() {
     let broker = Embedded::open_or_create(&directory).await.unwrap();
     let queue = jobs(&broker, GroupConfig::default()).await;
     queue.send(1).await.unwrap();
-    assert!(Embedded::open(&directory).await.unwrap_err().to_string().contains("in use"));
+    let error = Embedded::open(&directory).await.unwrap_err();
+    assert!(with_sources(&error).contains("in use"), "{error:?}");
+    assert_eq!(error.to_string(), "message storage failed", "the source has the cause");
     broker.close().await.unwrap();
     assert!(matches!(queue.send(2).await, Err(Error::Closed)));
     let broker = Embedded::open(&directory).await.unwrap();
@@ -244,7 +247,7 @@ async fn log_of_another_application_is_refused_and_kept() {
     let mut foreign = log(&disk);
     foreign.append(3.into(), 1, b"entry").unwrap();
     foreign.close().unwrap();
-    assert!(open(&disk).await.unwrap_err().to_string().contains("another application"));
+    assert!(with_sources(&open(&disk).await.unwrap_err()).contains("another application"));
     assert_eq!(log(&disk).range(3.into()), 1..2);
 }
 
@@ -338,7 +341,7 @@ proptest! {
             tokio::time::timeout(SECOND, session.fetch(9)).await.ok().transpose()
         });
         if let Err(error) = result {
-            prop_assert!(error.to_string().contains("record"), "{error}");
+            prop_assert!(with_sources(&error).contains("record"), "{error}");
         }
     }
 }
@@ -362,5 +365,5 @@ async fn damage_to_the_last_message_is_reported_after_an_idle_broker_crashes() {
         }
         std::fs::write(crashed.path().join(file.file_name()), bytes).unwrap();
     }
-    assert!(open(crashed.path()).await.is_err_and(|error| error.to_string().contains("damaged")));
+    assert!(open(crashed.path()).await.is_err_and(|error| with_sources(&error).contains("damaged")));
 }

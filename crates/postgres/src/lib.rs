@@ -1,7 +1,3 @@
-//! [operations]: manual::operations
-//! [recovery]: manual::recovery
-//! [design]: manual::design
-//!
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -22,12 +18,7 @@ pub mod manual {
     #[doc = include_str!("../docs/design.md")]
     pub mod design {}
 
-    /// [design page]: crate::manual::design#calls-that-read-more-than-they-return
-    /// [upgrade page]: #repository
-    ///
     #[doc = include_str!("../docs/operations.md")]
-    ///
-    /// <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
     pub mod operations {}
 
     #[doc = include_str!("../docs/recovery.md")]

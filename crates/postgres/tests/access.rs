@@ -1,6 +1,7 @@
 //! Migrations, privileges and the handle.
 
 use futures_util::future::try_join_all;
+use quorate_core::internal::with_sources;
 use quorate_postgres::handle::Stop;
 use quorate_postgres::messaging::{self, Queue};
 use quorate_postgres::{Error, Handle, Postgres};
@@ -66,12 +67,12 @@ async fn each_missing_privilege_is_named_and_the_documented_grants_suffice() {
         "UPDATE ON SEQUENCE quorate.credit_1",
     ];
     for (grant, missing) in grants().zip(named) {
-        let error = work("jobs").await.unwrap_err().to_string();
+        let error = with_sources(&*work("jobs").await.unwrap_err());
         assert!(error.contains(&format!("the role lacks {missing} (")), "{error}");
         execute(&owner, grant).await;
     }
     assert_eq!(work("jobs").await.unwrap(), 1);
-    assert!(work("other").await.unwrap_err().to_string().contains("lacks CREATE ON SCHEMA quorate"));
+    assert!(with_sources(&*work("other").await.unwrap_err()).contains("lacks CREATE ON SCHEMA quorate"));
 
     let queue = Queue::<u32>::attach(postgres.broker(), "jobs").await.unwrap();
     try_join_all((0..1_001).map(|job| queue.send(job))).await.unwrap();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use quorate_core::Outcome;
+use quorate_core::internal::with_sources;
 use quorate_postgres::messaging::conformance::Suite;
 use quorate_postgres::messaging::settings::{GroupConfig, Order, Overflow, TopicConfig};
 use quorate_postgres::messaging::{Consumer, Error, Message, Queue, Topic};
@@ -377,7 +378,7 @@ async fn a_removal_that_fails_midway_has_an_unknown_outcome_and_can_be_repeated(
     assert_eq!(purge().await.unwrap_err().outcome(), Outcome::NotDone, "one part was left");
     fill(&pool, 2_000).await;
     let error = broker.delete_topic("jobs").await.unwrap_err();
-    assert!(error.outcome() == Outcome::Unknown && !error.to_string().contains("not done"), "{error}");
+    assert!(error.outcome() == Outcome::Unknown && !with_sources(&error).contains("not done"), "{error}");
 
     execute(&pool, "DROP FUNCTION fail CASCADE").await;
     // The topic is gone, and the call frees what is left of it.

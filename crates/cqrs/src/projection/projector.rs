@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use quorate_core::internal::with_sources;
 use quorate_core::{Backoff, Jitter, Rng};
 use quorate_driver::handle::{
     Events, Handle, Observer, Publisher, ShutdownSignal, Stop, Task, Unhealthy, Watch,
@@ -163,10 +164,11 @@ impl Handle for Projector {
         self.task.health()?;
         let status = self.observer.status();
         if let Some(error) = status.store_error {
-            return Err(Unhealthy::stopped(format!("the event store must be reopened: {error}")));
+            let cause = with_sources(&error);
+            return Err(Unhealthy::stopped(format!("the event store must be reopened: {cause}")));
         }
         let problem = match status.outage.or(status.error) {
-            Some(error) => format!("is failing: {error}"),
+            Some(error) => format!("is failing: {}", with_sources(&error)),
             None if status.is_stalled => format!("has been in one batch for over {STALL_MIN:?}"),
             None if !status.is_caught_up => "has not caught up".to_owned(),
             None => return Ok(()),
@@ -256,7 +258,7 @@ impl<P: Projection> Feed<P> {
                 // An orderly shutdown needs no warning.
                 Err(Error::Closed) => Some(PAUSE_MAX),
                 Err(error) => {
-                    tracing::warn!(projection = &*self.name, %error, "a projection failed; retrying");
+                    tracing::warn!(projection = &*self.name, error = %with_sources(&error), "a projection failed; retrying");
                     #[cfg(feature = "metrics")]
                     metrics::counter!("quorate_cqrs_projection_failures_total", "projection" => self.name.clone())
                         .increment(1);

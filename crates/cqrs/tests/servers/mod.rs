@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_core::internal::with_sources;
 use quorate_cqrs::store::nats::async_nats::jetstream::stream::Config;
 use quorate_cqrs::store::nats::async_nats::{self, Client, ConnectOptions, jetstream};
 use quorate_cqrs::store::{JetStream, JetStreamConfig};
@@ -133,7 +134,7 @@ async fn a_full_recreated_or_unreachable_stream_is_an_error() {
 
     // The snapshot and the view outlive their events.
     context.delete_stream("shop").await.unwrap();
-    assert!(store.head().await.unwrap_err().to_string().contains("stream not found"));
+    assert!(with_sources(&store.head().await.unwrap_err()).contains("stream not found"));
     deposit(&connect(&client, shop()).await.unwrap(), "alice", 7).await;
     assert_eq!(repository.load("alice").await.unwrap().state.balance, 7);
     while !matches!(projector.error(), Some(Error::Diverged { .. })) {

@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
+use quorate_core::internal::with_sources;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -60,7 +61,7 @@ impl Suite {
                 let _turn = if fixture.order == Order::Unordered { None } else { turns.acquire().await.ok() };
                 match tokio::spawn(timeout(CHECK_TIMEOUT, run(fixture))).await {
                     Ok(Ok(Ok(()))) => None,
-                    Ok(Ok(Err(error))) => Some(format!("{name}: {error}")),
+                    Ok(Ok(Err(error))) => Some(format!("{name}: {}", with_sources(&error))),
                     Ok(Err(_)) => Some(format!("{name}: timed out")),
                     Err(panic) => Some(format!("{name}: {panic}")),
                 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use quorate_core::Outcome;
+use quorate_core::internal::with_sources;
 use tokio::sync::oneshot;
 
 use super::group::Receipt;
@@ -207,7 +208,7 @@ impl Engine {
         }
         let result = operation(&mut self.state);
         if let Err(error @ Error::Storage(_)) = &result {
-            tracing::error!(%error, "the broker has stopped");
+            tracing::error!(error = %with_sources(error), "the broker has stopped");
             self.failure = Some(error.clone());
         }
         result

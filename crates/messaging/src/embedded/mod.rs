@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use async_trait::async_trait;
+use quorate_core::internal::with_sources;
 use quorate_driver::handle::{Events, Handle, Observer, Publisher, Stop, Task, Unhealthy, Watch};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
@@ -145,7 +146,7 @@ impl Handle for Embedded {
     fn health(&self) -> Result<(), Unhealthy> {
         self.shared.task.health()?;
         match self.status() {
-            BrokerStatus { error: Some(error), .. } => Err(Unhealthy::stopped(error)),
+            BrokerStatus { error: Some(error), .. } => Err(Unhealthy::stopped(with_sources(&error))),
             BrokerStatus { is_disk_full: true, .. } => Err(Unhealthy::new("the broker's disk is full")),
             _ => Ok(()),
         }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{BoxStream, FuturesOrdered};
 use futures_util::{FutureExt, StreamExt};
+use quorate_core::internal::with_sources;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -233,7 +234,7 @@ impl Puller {
             match timeout_at(leased + lease.timeout, screen(&group, lease, is_for_other)).await {
                 Ok(Ok(lease)) => return lease,
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, sequence, "cannot process a delivery; it will come again")
+                    tracing::warn!(error = %with_sources(&error), sequence, "cannot process a delivery; it will come again")
                 }
                 Err(_) => tracing::warn!(sequence, "a delivery outlasted its lease; it will come again"),
             }

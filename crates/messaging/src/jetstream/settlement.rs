@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use quorate_core::internal::with_sources;
+
 use super::dead_letters::DeadLetters;
 use super::format::Receipt;
 use super::group::{Attempts, RemoteGroup, Waiting};
@@ -80,7 +82,7 @@ async fn fail(group: &RemoteGroup, lease: &Lease, delay: Option<Duration>, reaso
             let refunds = receipt(lease)?.deliveries.saturating_sub(message.attempt);
             let attempts = Attempts { refunds, answered: message.attempt };
             if let Err(error) = group.store_attempts(message.sequence, attempts).await {
-                tracing::warn!(%error, "cannot record a failure; the message's next attempt will run alone");
+                tracing::warn!(error = %with_sources(&error), "cannot record a failure; the message's next attempt will run alone");
             }
         }
         nack(group, lease, delay).await?;
@@ -111,7 +113,7 @@ async fn defer(group: &RemoteGroup, lease: &Lease, delay: Duration) -> Result<()
 /// a failure of this is not the caller's.
 async fn free_place(group: &RemoteGroup) {
     if let Err(error) = group.fit_limit(Waiting::More).await {
-        tracing::warn!(%error, "cannot raise the consumer's limit; waiting messages count towards `pending_max`");
+        tracing::warn!(error = %with_sources(&error), "cannot raise the consumer's limit; waiting messages count towards `pending_max`");
     }
 }
 

@@ -1,8 +1,10 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use quorate_core::internal::with_sources;
+
 use crate::broker::Settlement;
-use crate::error::{BoxError, with_sources};
+use crate::error::BoxError;
 
 /// Why a handler failed. `?` converts any error to a failure that is retried with the group's backoff.
 ///

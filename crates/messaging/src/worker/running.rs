@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
+use quorate_core::internal::with_sources;
 use quorate_driver::handle::Publisher;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -63,7 +64,7 @@ where
             if !error.is_transient() {
                 return error;
             }
-            tracing::warn!(%error, "cannot fetch messages; retrying");
+            tracing::warn!(error = %with_sources(&error), "cannot fetch messages; retrying");
             sleep(RETRY_PAUSE).await;
         }
     }
@@ -112,7 +113,7 @@ where
         let releasing = suspect.release_others(others);
         let is_alone = async {
             if let Err(error) = releasing.await {
-                tracing::warn!(%error, "cannot give back the fetched messages; their leases will time out");
+                tracing::warn!(error = %with_sources(&error), "cannot give back the fetched messages; their leases will time out");
             }
             drop(self.slots.acquire_many(self.worker.concurrency.try_into().unwrap_or(u32::MAX)).await);
         };
@@ -152,7 +153,7 @@ where
         let is_ack = matches!(settlement, Settlement::Ack);
         let settled = if is_ack && has_acknowledged { Ok(()) } else { held.settle(settlement).await };
         if let Err(error) = settled {
-            tracing::warn!(topic, group = group.name(), sequence, %error, "cannot settle a message");
+            tracing::warn!(topic, group = group.name(), sequence, error = %with_sources(&error), "cannot settle a message");
             self.publisher.emit(WorkerEvent::Unsettled { sequence, error });
         } else if is_ack {
             self.publisher.emit(WorkerEvent::Acknowledged { sequence });

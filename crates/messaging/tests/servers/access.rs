@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_core::internal::with_sources;
 use quorate_messaging::nats::Connection;
 use quorate_messaging::settings::{GroupConfig, TopicConfig};
 use quorate_messaging::{Error, JetStream, Message, Queue, Raw};
@@ -67,7 +68,7 @@ async fn an_account_that_requires_max_bytes_can_fill_a_queue() {
     let cluster = NatsCluster::start_with(1, "", account).await;
     let broker = cluster.broker_at(0, patient()).await;
     let error = Queue::<Raw>::attach(broker.clone(), "large").await.unwrap_err();
-    assert!(error.to_string().contains("lower `bytes_max`"), "{error}");
+    assert!(with_sources(&error).contains("lower `bytes_max`"), "{error}");
 
     let open = |bytes_max| {
         let storage = with(|config: &mut TopicConfig| config.bytes_max = bytes_max);

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use quorate_core::Outcome;
+use quorate_core::internal::with_sources;
 use quorate_wal::disk::Disk;
 use quorate_wal::{Log, StreamId as LogStream};
 
@@ -117,7 +118,7 @@ impl<D: Disk> State<D> {
     /// Without the marker, recovery would take damage to the last commit for a torn write and drop it.
     pub(super) fn mark(&mut self) {
         if let Err(error) = self.log.mark() {
-            tracing::debug!(%error, "cannot mark the event store's log as complete");
+            tracing::debug!(error = %with_sources(&error), "cannot mark the event store's log as complete");
         }
     }
 
