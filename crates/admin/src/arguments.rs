@@ -1,5 +1,13 @@
 //! The command line.
 
+pub(crate) mod cluster;
+#[cfg(feature = "kv")]
+pub(crate) mod kv;
+#[cfg(feature = "quorum")]
+pub(crate) mod quorum;
+#[cfg(feature = "sharded")]
+pub(crate) mod sharded;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -109,7 +117,7 @@ pub(crate) enum Action {
     /// Show all nodes and services of a `Cluster`, what is wrong, and the next step. It needs no leader
     Status,
     /// Wait until a `Cluster` is healthy and has its full fault tolerance, for at most --timeout
-    Wait(crate::cluster::status::WaitArguments),
+    Wait(cluster::WaitArguments),
     /// Print the ID of a `Cluster`'s node, which need not be running
     NodeId {
         /// The node's address, as `status` shows it
@@ -118,23 +126,23 @@ pub(crate) enum Action {
     #[command(flatten)]
     Online(Command),
     /// Remove stopped nodes from all services of a `Cluster`, and wait until the other nodes have their data
-    RemoveNode(crate::cluster::removal::RemoveArguments),
+    RemoveNode(cluster::RemoveArguments),
     /// Give each key of a `Cluster`'s sharded service and leaderless store `size` replicas, and wait until
     /// those have their data
-    RaiseReplicas(crate::cluster::replicas::RaiseArguments),
+    RaiseReplicas(cluster::RaiseArguments),
     /// Have the nodes of a `Cluster` return their unused disk space, one node at a time
-    ReclaimSpace(crate::cluster::reclaim::ReclaimArguments),
+    ReclaimSpace(cluster::ReclaimArguments),
     #[cfg(feature = "kv")]
     #[command(flatten)]
-    Kv(crate::kv::Command),
+    Kv(kv::Command),
     /// Administer a leaderless store of quorate-quorum
     #[cfg(feature = "quorum")]
     #[command(subcommand)]
-    Quorum(crate::quorum::Command),
+    Quorum(quorum::Command),
     /// Administer a running cluster of quorate-sharded
     #[cfg(feature = "sharded")]
     #[command(subcommand)]
-    Sharded(crate::sharded::Command),
+    Sharded(sharded::Command),
     #[command(flatten)]
     Offline(OfflineCommand),
     /// Print a script that makes a shell complete this program's commands and options

@@ -1,12 +1,4 @@
-//! [access level]: #repository
-//! [operating a leaderless store]: #repository
-//! [operating a sharded service]: #repository
-//! [the status of a cluster]: #repository
-//! [runbook]: #repository
-//!
 #![doc = include_str!("../README.md")]
-//!
-//! <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 #![forbid(unsafe_code)]
 
 mod arguments;

@@ -8,6 +8,7 @@ mod describe;
 mod directory;
 mod folder;
 mod leaderless;
+mod list;
 mod lock;
 mod manifest;
 mod problem;
@@ -129,7 +130,7 @@ fn recover(
                 problem.remedy("for a range, start the nodes, and run `sharded recover RANGE --skip INDEX`")
             );
         }
-        ServiceKind::Sharded => service::metadata_group(&Findings::of_log(&source.path, false)?),
+        ServiceKind::Sharded => Findings::of_log(&source.path, false)?.metadata_group(),
         ServiceKind::Leaderless => return Ok(deletion::needs_no_recovery(name)),
     };
     change::recover(source, group, node, skip, Consent::new(yes))

@@ -369,6 +369,18 @@ async fn init_creates_the_services_once_and_needs_the_nodes_secret() {
     assert_eq!(kv.get("key").await.unwrap().unwrap().value, "value");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn health_fails_while_a_check_of_the_application_does() {
+    let deployment = Deployment::new(1);
+    let node = Cluster::start(deployment.config(0)).await.unwrap();
+    node.kv("kv").await.unwrap();
+    deployment.until_healthy().await;
+    node.add_check("port", Duration::from_secs(1), || async { Err::<(), _>("refused") }).unwrap();
+    let (status, health) = deployment.run("health").await;
+    assert!(status == 1 && health["healthy"] == false, "{health:#}");
+    assert!(health["not_ready"].as_array().unwrap().iter().any(|it| it["check"] == "port"), "{health:#}");
+}
+
 async fn recover_by_hand(deployment: &Deployment, service: &str) {
     let mut copies = Vec::new();
     for directory in ["node0", "node3"] {

@@ -61,6 +61,9 @@ impl Request {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Description {
     pub services: Vec<ServiceDescription>,
+    /// The application's checks that do not pass. The previous release does not send it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failing_checks: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -25,6 +25,10 @@ pub struct NodeReport {
     /// Whether each of the application's checks passes, by name. The previous release does not send it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub checks: BTreeMap<String, bool>,
+    /// The names of the backups in the node's folder `restore` for which the program has started no service. The
+    /// previous release does not send it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unclaimed_backups: Vec<String>,
 }
 
 /// Why a node stops. It has no error text, because a decoder's error or a panic can quote users' data.

@@ -1,14 +1,4 @@
-//! [embedding]: manual::embedding
-//! [runbook]: #repository
-//! [status]: manual::status
-//! [metrics and alerts]: #repository
-//! [steps to grow or shrink]: #repository
-//! [rotate a secret]: #repository
-//! [allows only reads and writes]: #repository
-//!
 #![doc = include_str!("../docs/cluster.md")]
-//!
-//! <style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>
 
 // Rustdoc lists the methods of `Cluster` in the order of these modules. The blank lines keep rustfmt from
 // sorting them.

@@ -1,84 +1,18 @@
-// The first definition of a label wins, so an item whose feature is off links to the table of features.
-#![cfg_attr(not(feature = "admin"), doc = "[`admin`]: #features")]
-#![cfg_attr(not(feature = "balance"), doc = "[`balance`]: #features")]
-#![cfg_attr(not(feature = "check"), doc = "[`check`]: #features")]
-#![cfg_attr(not(feature = "client"), doc = "[`balance::Client`]: #features")]
-#![cfg_attr(not(feature = "clocks"), doc = "[`clocks`]: #features")]
-#![cfg_attr(not(feature = "cluster"), doc = "[`Cluster`]: #features")]
-#![cfg_attr(not(feature = "cluster"), doc = "[cluster module]: #features")]
-#![cfg_attr(not(feature = "cluster"), doc = "[`docs/cluster.md`]: #features")]
-#![cfg_attr(not(feature = "cluster"), doc = "[`docs/embedding.md`]: #features")]
-#![cfg_attr(not(feature = "cluster-testing"), doc = "[`cluster::TestCluster`]: #features")]
-#![cfg_attr(not(feature = "cqrs"), doc = "[`cqrs`]: #features")]
-#![cfg_attr(not(feature = "discovery"), doc = "[`discovery`]: #features")]
-#![cfg_attr(not(feature = "driver"), doc = "[`driver`]: #features")]
-#![cfg_attr(not(feature = "failure-detector"), doc = "[`failure_detector`]: #features")]
-#![cfg_attr(not(feature = "full"), doc = "[`docs/guide/`]: #features")]
-#![cfg_attr(not(feature = "full"), doc = "[`guide`]: #features")]
-#![cfg_attr(not(feature = "harness"), doc = "[`harness`]: #features")]
-#![cfg_attr(not(feature = "http"), doc = "[`ClientLayer`]: #features")]
-#![cfg_attr(not(feature = "http"), doc = "[`resilience::http_middleware`]: #features")]
-#![cfg_attr(not(feature = "kv"), doc = "[`kv`]: #features")]
-#![cfg_attr(not(feature = "membership"), doc = "[`membership`]: #features")]
-#![cfg_attr(not(feature = "messaging"), doc = "[`messaging`]: #features")]
-#![cfg_attr(not(feature = "net"), doc = "[`net`]: #features")]
-#![cfg_attr(not(feature = "partition"), doc = "[`partition`]: #features")]
-#![cfg_attr(not(feature = "postgres"), doc = "[`postgres`]: #features")]
-#![cfg_attr(not(feature = "raft"), doc = "[`raft`]: #features")]
-#![cfg_attr(not(feature = "quorum"), doc = "[`replication`]: #features")]
-#![cfg_attr(not(all(feature = "quorum", feature = "wal")), doc = "[`HintsOnDisk`]: #features")]
-#![cfg_attr(not(feature = "resilience"), doc = "[`resilience`]: #features")]
-#![cfg_attr(not(feature = "ring"), doc = "[`ring`]: #features")]
-#![cfg_attr(not(feature = "sharded"), doc = "[`sharded`]: #features")]
-#![cfg_attr(not(feature = "sim"), doc = "[`sim`]: #features")]
-#![cfg_attr(not(feature = "tokio"), doc = "[`TokioClock`]: #features")]
-#![cfg_attr(not(feature = "transport"), doc = "[`Transport`]: #features")]
-#![cfg_attr(not(feature = "transport"), doc = "[transport module]: #features")]
-#![cfg_attr(not(feature = "wal"), doc = "[`wal`]: #features")]
-//! [`admin`]: crate::admin
-//! [`balance`]: crate::balance
-//! [`balance::Client`]: crate::balance::Client
-//! [`check`]: crate::check
-//! [`ClientLayer`]: crate::resilience::http_middleware::ClientLayer
-//! [`clocks`]: crate::clocks
-//! [`Cluster`]: cluster::Cluster
-//! [cluster module]: cluster
-//! [`cluster::TestCluster`]: cluster::TestCluster
-//! [`Core`]: crate::core::Core
-//! [core module]: crate::core
-//! [`cqrs`]: crate::cqrs
-//! [`discovery`]: crate::discovery
-//! [`docs/cluster.md`]: cluster
-//! [`docs/embedding.md`]: cluster::manual::embedding
-//! [`docs/guide/`]: crate::guide
-//! [`driver`]: crate::driver
-//! [`failure_detector`]: crate::failure_detector
-//! [`guide`]: crate::guide
-//! [`harness`]: crate::harness
-//! [`HintsOnDisk`]: crate::replication::quorum::hints::HintsOnDisk
-//! [`kv`]: crate::kv
-//! [`membership`]: crate::membership
-//! [`messaging`]: crate::messaging
-//! [`net`]: crate::net
-//! [`partition`]: crate::partition
-//! [`postgres`]: crate::postgres
-//! [`raft`]: crate::raft
-//! [`replication`]: crate::replication
-//! [`resilience`]: crate::resilience
-//! [`resilience::http_middleware`]: crate::resilience::http_middleware
-//! [`ring`]: crate::ring
-//! [`sharded`]: crate::sharded
-//! [`sim`]: crate::sim
-//! [`TokioClock`]: crate::resilience::clock::TokioClock
-//! [`Transport`]: crate::transport::Transport
-//! [transport module]: crate::transport
-//! [`wal`]: crate::wal
-//! [`quorate-admin`]: #repository
-//!
 #![doc = include_str!("../README.md")]
-#![doc = "\n<style>a[href='#repository'] { color: inherit !important; pointer-events: none }</style>"]
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
+// The README links to items of these features.
+#![cfg_attr(
+    not(all(
+        feature = "admin",
+        feature = "client",
+        feature = "cluster-testing",
+        feature = "full",
+        feature = "harness",
+        feature = "postgres"
+    )),
+    allow(rustdoc::broken_intra_doc_links)
+)]
 
 #[cfg(feature = "cluster")]
 #[cfg_attr(docsrs, doc(cfg(feature = "cluster")))]

@@ -1,6 +1,8 @@
 //! The application as a part of the node: its start, and what makes the node ready.
 #![expect(clippy::unwrap_used, reason = "the helpers of a test")]
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -8,7 +10,7 @@ use quorate::cluster::{Cluster, Error, Handle, Replicated, TestCluster};
 use quorate::core::Outcome;
 use quorate::raft::Node;
 use quorate::replication::quorum::error::StoreError;
-use quorate::replication::quorum::{Keyspace, Store};
+use quorate::replication::quorum::{Keyspace, Level, Store};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -126,6 +128,34 @@ async fn keys_without_a_quorum_only_degrade_the_cluster() {
     assert!(reason.contains("no quorum"), "{reason}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_whose_local_calls_fail_is_unready_only_without_a_majority_of_its_zone() {
+    let two_zones = |config: &mut quorate::cluster::Config| {
+        config.size = 6;
+        config.zone = Some(if config.node.unwrap().get() <= 3 { "east" } else { "west" }.to_owned());
+    };
+    let mut nodes = TestCluster::start_with(6, two_zones, async |node: &Cluster| {
+        node.quorum("shop", [("names".into(), Keyspace::LAST_WRITER)]).await
+    })
+    .await
+    .unwrap();
+    nodes.crash(1).await;
+    nodes.crash(2).await;
+    let put = async |number: usize| {
+        let names = nodes.app(number).last_writer("names".into()).unwrap();
+        names.at(Level::LOCAL_QUORUM).put("key", "value").await
+    };
+    let began = Instant::now();
+    while began.elapsed() < 12 * SECOND {
+        let (east, west) = tokio::join!(put(0), put(3));
+        assert!(east.is_err() && west.is_ok(), "{east:?}, {west:?}");
+        sleep(SECOND / 2).await;
+    }
+    // Four of the six members answer, but only the other zone can serve these calls.
+    assert!(nodes.node(0).health().unwrap_err().to_string().contains("no quorum"));
+    assert_eq!(nodes.node(3).health(), Ok(()));
+}
+
 /// How the application's database answers.
 #[derive(Clone, Copy)]
 enum Database {
@@ -177,6 +207,26 @@ async fn a_check_that_fails_hangs_or_panics_makes_only_its_node_unready() {
     let database = nodes.app(0).clone();
     nodes.stop(0).await;
     assert!(database.is_closed(), "the node has kept the check");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_fails_from_its_addition_and_is_repeated_each_second_until_its_first_success() {
+    let nodes = TestCluster::start(1, async |node: &Cluster| node.kv("kv").await).await.unwrap();
+    let node = nodes.node(0);
+    let is_bound = Arc::<AtomicBool>::default();
+    let runs = Arc::<AtomicUsize>::default();
+    let (checked, counted) = (Arc::clone(&is_bound), Arc::clone(&runs));
+    let check = move || {
+        counted.fetch_add(1, Relaxed);
+        std::future::ready(if checked.load(Relaxed) { Ok(()) } else { Err("refused") })
+    };
+    node.add_check("port", 3600 * SECOND, check).unwrap();
+    assert!(node.health().is_err(), "the check has not run yet");
+
+    sleep(SECOND * 5 / 2).await;
+    is_bound.store(true, Relaxed);
+    sleep(10 * SECOND).await;
+    assert_eq!((node.health(), runs.load(Relaxed)), (Ok(()), 4));
 }
 
 #[tokio::test(start_paused = true)]

@@ -235,7 +235,7 @@ async fn a_restored_store_keeps_its_version_and_its_jobs_run_although_it_is_full
 
     cluster.restore(directory.path().join(&names(directory.path())[1])).await.unwrap();
     cluster.ready().await.unwrap();
-    assert_eq!(cluster.app(0).status().application_version, 2);
+    assert_eq!(cluster.app(0).status().application_version, 3);
     let runner = cluster.node(0).schedule_backups(cluster.app(0), backups).unwrap();
     until(&mut runner.events(), JobEvent::Succeeded(4)).await;
     assert_eq!(names(directory.path()).len(), 4);

@@ -17,6 +17,7 @@ use quorate::raft::{self, Log, Node};
 use quorate::replication::quorum::storage::{Redb, backup};
 use quorate::replication::quorum::{self, Keyspace, KeyspaceId, Store};
 use quorate::transport::{MemoryNetwork, Transport};
+use tokio::time::sleep;
 
 use crate::fixture::{Counter, Deployment, soon};
 
@@ -173,6 +174,57 @@ async fn the_backups_of_the_separate_crates_become_services_with_all_their_data(
     let views = shop.counter("views").unwrap();
     views.increment("key", 1).await.unwrap();
     assert_eq!(views.get("key").await.unwrap(), 8);
+}
+
+async fn start_moved(
+    deployment: &Deployment,
+    number: usize,
+    may_bootstrap: bool,
+) -> (Cluster, Node<Counter>) {
+    let mut config = deployment.config(number);
+    config.may_bootstrap = may_bootstrap;
+    let node = deployment.start(config).await;
+    node.kv("kv").await.unwrap();
+    let orders = node.state_machine("orders", Counter::<true>::default()).await.unwrap();
+    (node, orders)
+}
+
+async fn status_of(node: &Cluster) -> serde_json::Value {
+    serde_json::from_str(&node.status_json().await.unwrap()).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_misnamed_backup_is_a_problem_until_its_service_has_restored_it() {
+    let old = tempfile::tempdir().unwrap();
+    let folder = back_up_all(old.path()).await;
+    for may_bootstrap in [false, true] {
+        let deployment = Deployment::new();
+        let staged = deployment.path("0/restore");
+        fs::create_dir_all(&staged).unwrap();
+        fs::copy(folder.join("kv.backup"), staged.join("kv.backup")).unwrap();
+        fs::copy(folder.join("orders.backup"), staged.join("order.backup")).unwrap();
+        let mut nodes = Vec::new();
+        for number in 0..3 {
+            nodes.push(start_moved(&deployment, number, may_bootstrap).await);
+        }
+        sleep(Duration::from_secs(20)).await;
+        assert!(nodes[1].1.health().is_err(), "the service has started empty");
+        let status = status_of(&nodes[1].0).await;
+        assert_ne!(status["state"], "healthy", "{status:#}");
+        assert_eq!(status["findings"][0]["cause"], "backup_unclaimed", "{status:#}");
+        let verdict = status["verdict"].as_str().unwrap();
+        assert!(verdict.contains("`order.backup`") && verdict.contains("`orders`"), "{verdict}");
+
+        // The finding's next step. A backup of a service that the program lacks is only a warning.
+        nodes[0].0.shutdown().await;
+        deployment.network.crash(nodes[0].0.node_id());
+        fs::rename(staged.join("order.backup"), staged.join("orders.backup")).unwrap();
+        fs::copy(folder.join("shop.backup"), staged.join("shop.backup")).unwrap();
+        nodes[0] = start_moved(&deployment, 0, may_bootstrap).await;
+        soon(async { while status_of(&nodes[1].0).await["state"] != "healthy" {} }).await;
+        assert_eq!(nodes[1].1.propose(1_u64).await.unwrap(), 6);
+        assert_eq!(status_of(&nodes[1].0).await["findings"][0]["cause"], "backup_unclaimed");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -203,7 +203,7 @@ async fn init_needs_a_member_that_the_seed_does_not_list() {
     assert_eq!(nodes[0].init(MINUTE).await.unwrap().created, ["b"]);
 }
 
-/// A node of release 0.1.5 refuses the protocol in the same way.
+/// A node of the previous release refuses the protocol in the same way.
 #[tokio::test(start_paused = true)]
 async fn init_creates_nothing_beside_a_process_that_cannot_answer_it() {
     let deployment = Deployment::new();
@@ -301,11 +301,11 @@ async fn a_bare_group_and_a_bare_store_wait_for_init() {
             Store::builder(transport, MemoryStorage::random().unwrap(), quorum::Config::for_node(id));
         (node, builder.seed(quorum::Seed::new(SEED, 3)).start().await.unwrap())
     };
-    let mut starts = Box::pin(join_all((1..=3).map(start)));
-    assert!(timeout(MINUTE, &mut starts).await.is_err());
+    let nodes = join_all((1..=3).map(start)).await;
+    assert!(timeout(MINUTE, nodes[0].1.ready()).await.is_err());
+    assert!(nodes[0].0.health().is_err());
 
-    let (nodes, initialized) =
-        tokio::join!(starts, raft::init(Arc::new(network.join(9.into())), SEED, MINUTE));
+    let initialized = raft::init(Arc::new(network.join(9.into())), SEED, MINUTE).await;
     assert_eq!(initialized.unwrap().created, ["group 0", "store 0x0020"]);
     assert_eq!(nodes[0].0.propose(1_u64).await.unwrap(), 1);
     soon(nodes[0].1.ready()).await.unwrap();

@@ -206,7 +206,7 @@ async fn a_size_of_five_survives_two_failures_also_after_a_restore() {
     }
 }
 
-/// The grown cluster is in the state in which release 0.1.5 leaves one with a `size` of 5.
+/// The grown cluster is in the state in which the previous release leaves one with a `size` of 5.
 #[tokio::test(start_paused = true)]
 #[cfg_attr(debug_assertions, ignore = "slow")]
 async fn an_existing_service_keeps_three_replicas_until_the_operator_raises_them() {

@@ -17,6 +17,7 @@ mod logs;
 mod mirrors;
 mod networks;
 mod operations;
+mod optional;
 #[cfg(unix)]
 mod private_files;
 mod private_reasons;

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use quorate::cluster::{Cluster, Error, Handle, TestCluster};
 use quorate::resilience::distributed::DistributedLimiter;
 use quorate::resilience::rate_limit::Quota;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::fixture::{Counter, soon};
 
@@ -94,6 +94,19 @@ async fn a_limiter_that_is_created_on_a_ready_node_has_its_buckets_and_keeps_the
     cluster.restart(0).await.unwrap();
     cluster.ready().await.unwrap();
     assert_eq!(admitted(&daily(cluster.node(0)).await.unwrap()).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_call_returns_at_once_while_a_member_is_silent() {
+    let cluster = used_up().await;
+    // No answer arrives within the answer time.
+    cluster.set_round_trip(Duration::from_secs(10));
+    admitted(cluster.app(1)).await;
+    sleep(Duration::from_secs(2)).await;
+    assert!(!cluster.app(1).limiters().status().problems.is_empty());
+    let began = Instant::now();
+    daily(cluster.node(1)).await.unwrap();
+    assert_eq!(began.elapsed(), Duration::ZERO);
 }
 
 /// Checks one new user after another on each limiter, without end.

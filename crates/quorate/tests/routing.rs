@@ -206,7 +206,21 @@ async fn a_call_to_the_node_itself_has_the_errors_of_a_call_to_a_peer() {
     }
 }
 
-/// Refuses the question, as release 0.1.5 does, and counts it.
+#[tokio::test(start_paused = true)]
+async fn calls_to_the_node_itself_have_the_limit_of_the_calls_to_a_peer() {
+    let deployment = Deployment::new();
+    let node = deployment.start(deployment.config(0)).await;
+    start_app(&node).await.unwrap();
+    let peer = deployment.network.join(9.into());
+    let count = 1_100;
+    let own = join_all((0..count).map(|_| node.call(ASK, node.node_id(), &Request::Identify))).await;
+    let peers = join_all((0..count).map(|_| ASK.call(&peer, node.node_id(), &Request::Identify))).await;
+    let answered = |results: &[Result<String, RpcError>]| results.iter().flatten().count();
+    assert!(answered(&own) < count);
+    assert_eq!(answered(&own), answered(&peers));
+}
+
+/// Refuses the question, as the previous release does, and counts it.
 struct Refusing(Arc<AtomicUsize>);
 
 #[async_trait::async_trait]

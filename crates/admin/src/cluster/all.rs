@@ -64,6 +64,12 @@ async fn health(nodes: &Nodes<'_>) -> Report {
                 .push(json!({ "id": id, "address": node.address, "service": service, "problem": problem }));
             rows.push([id, node.address.clone(), service.to_owned(), problem.to_owned()]);
         }
+        for check in &node.failing_checks {
+            let id = node.id.to_string();
+            let problem = format!("the application's check `{check}` does not pass; see the node's log");
+            objects.push(json!({ "id": id, "address": node.address, "check": check, "problem": problem }));
+            rows.push([id, node.address.clone(), "-".to_owned(), problem]);
+        }
     }
     if !rows.is_empty() {
         report.text +=

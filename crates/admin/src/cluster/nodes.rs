@@ -30,6 +30,7 @@ pub(super) struct Node {
     pub(super) id: NodeId,
     pub(super) address: String,
     pub(super) services: Vec<ServiceDescription>,
+    pub(super) failing_checks: Vec<String>,
 }
 
 /// A service that at least one node runs, or has the data of.
@@ -199,7 +200,7 @@ impl<'a> Nodes<'a> {
 }
 
 impl Node {
-    /// The services that keep the node from being ready, each with its reason.
+    /// The services that do not serve on the node, each with its reason.
     pub(super) fn problems(&self) -> impl Iterator<Item = (&str, &str)> {
         let required = self.services.iter().filter(|service| service.is_required);
         required.filter_map(|service| Some((service.name.as_str(), service.problem.as_deref()?)))
@@ -261,10 +262,12 @@ fn is_refused(misses: &BTreeMap<String, Miss>) -> bool {
 async fn ask(connection: &Connection, address: &str) -> Result<Answer, Miss> {
     let id = connection.transport.dial(address).await?;
     match call::<Description>(connection, id, &Request::Describe, connection.timeout).await {
-        Ok(Description { services }) if services.is_empty() => {
+        Ok(Description { services, .. }) if services.is_empty() => {
             Err(Miss::passing("it has started no service"))
         }
-        Ok(Description { services }) => Ok(Answer::Node(Node { id, address: address.to_owned(), services })),
+        Ok(Description { services, failing_checks }) => {
+            Ok(Answer::Node(Node { id, address: address.to_owned(), services, failing_checks }))
+        }
         Err(CallError::Remote(status)) if status.code() == StatusCode::Unsupported => {
             Ok(Answer::OtherServer(id))
         }

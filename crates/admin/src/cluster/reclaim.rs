@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use clap::Args;
 use quorate_operator::protocol::{Reclaimed, Request};
 use quorate_operator::status::{ClusterStatus, ServiceStatus};
 use quorate_raft::NodeId;
@@ -16,19 +15,10 @@ use super::nodes::{self, Nodes, deadline_after};
 use super::status::View;
 use crate::Failure;
 use crate::arguments::Arguments;
+use crate::arguments::cluster::ReclaimArguments;
 use crate::connect::Connection;
 use crate::output::{Report, or_dash, size, table};
 use crate::progress::{Step, with_progress};
-
-#[derive(Args)]
-pub(crate) struct ReclaimArguments {
-    /// The nodes; by default, all that answer
-    #[arg(value_name = "NODE")]
-    nodes: Vec<NodeId>,
-    /// How long each node may take
-    #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
-    wait: Duration,
-}
 
 pub(crate) async fn run(arguments: &Arguments, reclaim: &ReclaimArguments) -> Result<Report, Failure> {
     let connection = Connection::open(arguments)?;

@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use clap::Args;
 use quorate_operator::protocol::{Removal, Request};
 use quorate_raft::NodeId;
 use quorate_raft::client::ClientError;
@@ -15,26 +14,10 @@ use super::nodes::{self, NO_CLUSTER, Nodes, deadline_after};
 use super::service;
 use crate::Failure;
 use crate::arguments::Arguments;
+use crate::arguments::cluster::RemoveArguments;
 use crate::connect::Connection;
 use crate::output::{Report, printable};
 use crate::progress::with_progress;
-
-#[derive(Args)]
-pub(crate) struct RemoveArguments {
-    /// The nodes, which must have stopped
-    #[arg(required = true, value_name = "NODE")]
-    nodes: Vec<NodeId>,
-    /// How long the other nodes may take to get the data
-    #[arg(long, default_value = "10m", value_parser = humantime::parse_duration)]
-    wait: Duration,
-    /// Go on even if the data has no majority without these nodes. Writes that only they held are lost, and
-    /// they must stay off
-    #[arg(long, requires = "yes")]
-    lost: bool,
-    /// Accept the loss
-    #[arg(long, requires = "lost")]
-    yes: bool,
-}
 
 pub(crate) async fn run(arguments: &Arguments, removal: &RemoveArguments) -> Result<Report, Failure> {
     let connection = Connection::open(arguments)?;

@@ -1,8 +1,5 @@
 //! `raise-replicas`, which gives each key of a `Cluster` as many replicas as `size` asks for.
 
-use std::time::Duration;
-
-use clap::Args;
 use quorate_raft::client::ClientError;
 use serde_json::json;
 use tokio::time::timeout_at;
@@ -11,16 +8,10 @@ use super::nodes::{Nodes, deadline_after};
 use super::service;
 use crate::Failure;
 use crate::arguments::Arguments;
+use crate::arguments::cluster::RaiseArguments;
 use crate::connect::Connection;
 use crate::output::{Report, printable};
 use crate::progress::with_progress;
-
-#[derive(Args)]
-pub(crate) struct RaiseArguments {
-    /// How long the new replicas may take to get the data
-    #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
-    wait: Duration,
-}
 
 pub(crate) async fn run(arguments: &Arguments, raise: &RaiseArguments) -> Result<Report, Failure> {
     let connection = Connection::open(arguments)?;

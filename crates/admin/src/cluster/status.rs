@@ -5,7 +5,6 @@ mod text;
 use std::cell::RefCell;
 use std::time::Duration;
 
-use clap::Args;
 use futures_util::future::join_all;
 use quorate_operator::protocol::Request;
 use quorate_operator::status::{ClusterStatus, State};
@@ -17,17 +16,10 @@ use tokio::time::{sleep, timeout_at};
 use super::nodes::{self, Nodes, deadline_after};
 use crate::Failure;
 use crate::arguments::Arguments;
+use crate::arguments::cluster::WaitArguments;
 use crate::connect::Connection;
 use crate::output::{Report, printable};
 use crate::progress::{Step, with_progress};
-
-#[derive(Args)]
-pub(crate) struct WaitArguments {
-    /// Also wait until this many nodes answer. Give it after you have started a new node, which the others
-    /// may not know yet
-    #[arg(long, value_name = "COUNT", default_value_t = 1)]
-    nodes: usize,
-}
 
 /// One node's view of the cluster.
 pub(super) struct View {

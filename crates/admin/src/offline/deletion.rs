@@ -9,7 +9,8 @@ use quorate_raft::storage::EntryId;
 use serde_json::json;
 
 use super::change::{Consent, Plan, SHARDED_GROUPS, open};
-use super::directory::{Findings, list};
+use super::directory::Findings;
+use super::list::list;
 use super::problem::{Kind, Problem};
 use super::service;
 use crate::kind::Kind as ServiceKind;
@@ -126,8 +127,7 @@ impl<'a> ServiceData<'a> {
         };
         let name = name.ok_or_else(|| refuse("no service was named"))?;
         let kind = service::kind_of(log, name);
-        let group =
-            if kind == ServiceKind::Sharded { service::metadata_group(&findings) } else { group_of(name) };
+        let group = if kind == ServiceKind::Sharded { findings.metadata_group() } else { group_of(name) };
         let mut files = list(&directory)?;
         files.retain(|file| belongs_to(file, name) && !directory.join(file).is_dir());
         if !findings.groups.contains_key(&group) && files.is_empty() {

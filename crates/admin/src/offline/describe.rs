@@ -10,7 +10,6 @@ use super::backup::{AnyBackup, Backup};
 use super::directory::Findings;
 use super::leaderless::LeaderlessFile;
 use super::problem::{Kind, Problem};
-use super::service;
 use super::store::Store;
 use crate::output::{Report, or_dash, printable, table};
 
@@ -72,7 +71,7 @@ pub(super) fn directory(findings: &Findings, verify: bool) -> Report {
             [group.to_string(), id.to_string(), or_dash(Some(address)), role(*votes)]
         })
     });
-    let mut services = service::names(findings);
+    let mut services = findings.service_names();
     services.retain(|group, _| groups.contains_key(group));
     let mut sections = vec![
         section(["SERVICE", "GROUP"], services.iter().map(|(group, name)| [name.clone(), group.to_string()])),

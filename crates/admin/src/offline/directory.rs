@@ -1,15 +1,16 @@
 //! Examines a stopped node's directory without changing it.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
-use quorate_operator::layout::{LEADERLESS_FILES, LOG_FOLDER, group_of};
+use quorate_operator::layout::{LEADERLESS_FILES, LOG_FOLDER, SHARDED_METADATA_GROUP, group_of};
 use quorate_raft::Log;
 use quorate_raft::recovery::offline::Replica;
 use quorate_wal::overlay::Overlay;
 
 use super::leaderless::LeaderlessFile;
+use super::list::list;
 use super::lock::lock;
 use super::problem::{Kind, Problem};
 use super::progress::Progress;
@@ -53,7 +54,7 @@ impl Findings {
         let is_wanted = |service: &str| only.is_none_or(|only| only == service);
         findings.leaderless = LeaderlessFile::find(&log).filter(|file| is_wanted(&file.service));
         findings.check_log_is_whole()?;
-        let mut services = service::names(&findings);
+        let mut services = findings.service_names();
         services.retain(|group, name| is_wanted(name) && findings.groups.contains_key(group));
         let mut groups = Vec::from_iter(services.into_keys());
         // `store.redb` is the name for a group that has no file of its own.
@@ -235,6 +236,20 @@ impl Findings {
     pub(super) fn fault(&self) -> Option<Problem> {
         self.problems.iter().find(|problem| problem.kind != Kind::Unchecked).cloned()
     }
+
+    /// The name of each service that has left a marker, by the group that records its members.
+    pub(super) fn service_names(&self) -> BTreeMap<u64, String> {
+        let entry = |service::Marker { service, kind }| match kind {
+            Some(ServiceKind::Sharded) => (self.metadata_group(), service),
+            _ => (group_of(&service), service),
+        };
+        service::markers(&self.log).into_iter().map(entry).collect()
+    }
+
+    /// The first group of the node's sharded service. A node without a vote in any range does not record it.
+    pub(super) fn metadata_group(&self) -> u64 {
+        self.sharded_metadata().unwrap_or(SHARDED_METADATA_GROUP)
+    }
 }
 
 /// The log's directory: `path`, or its subdirectory `log`.
@@ -246,13 +261,6 @@ pub(super) fn log_in(path: &Path) -> Result<PathBuf, Problem> {
 
 fn snapshot_problem(group: u64, replica: &Replica) -> Option<Problem> {
     Some(Kind::Damaged.because(replica.snapshot_damage.as_ref()?).at(format_args!("group {group}")))
-}
-
-pub(super) fn list(directory: &Path) -> Result<Vec<String>, Problem> {
-    let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
-    fs::read_dir(directory)
-        .and_then(|entries| entries.map(name).collect())
-        .map_err(|error| Problem::io(directory, &error))
 }
 
 fn is_segment(name: &str) -> bool {

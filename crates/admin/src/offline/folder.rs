@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::backup::{AnyBackup, WHOLE_STORE};
 use super::change::confirm;
 use super::describe::warning_lines;
-use super::directory::list;
+use super::list::list;
 use super::manifest;
 use super::problem::{Kind, Problem};
 use super::progress::Progress;

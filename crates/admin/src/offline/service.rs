@@ -1,12 +1,12 @@
 //! The services of `quorate::Cluster` in a node's directory, as its markers name them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate_operator::layout::{self, LEADERLESS_FILE, LOG_FOLDER, SHARDED_METADATA_GROUP, group_of};
+use quorate_operator::layout::{self, LEADERLESS_FILE, LOG_FOLDER};
 
-use super::directory::{Findings, list};
+use super::list::list;
 use super::problem::Problem;
 use crate::kind::Kind;
 
@@ -38,20 +38,6 @@ pub(super) fn kind_of(log: &Path, service: &str) -> Kind {
     }
     let mut own = markers(log).into_iter().filter(|marker| marker.service == service);
     own.find_map(|marker| marker.kind).unwrap_or(Kind::Group)
-}
-
-/// The name of each service that has left a marker, by the group that records its members.
-pub(super) fn names(findings: &Findings) -> BTreeMap<u64, String> {
-    let entry = |Marker { service, kind }| match kind {
-        Some(Kind::Sharded) => (metadata_group(findings), service),
-        _ => (group_of(&service), service),
-    };
-    markers(&findings.log).into_iter().map(entry).collect()
-}
-
-/// The first group of the node's sharded service. A node without a vote in any range does not record it.
-pub(super) fn metadata_group(findings: &Findings) -> u64 {
-    findings.sharded_metadata().unwrap_or(SHARDED_METADATA_GROUP)
 }
 
 /// A clause that lists the services, for the refusal of a name or group. It is empty if there are none.

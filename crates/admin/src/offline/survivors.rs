@@ -138,7 +138,7 @@ fn read(file: &Path) -> Result<Inspection, Problem> {
 
 fn plan(findings: &Findings, copies: &[Replication]) -> Result<Vec<Step>, Problem> {
     let mut steps = Vec::new();
-    for (group, service) in service::names(findings) {
+    for (group, service) in findings.service_names() {
         // A leaderless store has no log. A renamed sharded service has two markers, and `names` has one of
         // them.
         if service::kind_of(&findings.log, &service) == ServiceKind::Leaderless {

@@ -39,6 +39,7 @@ fn current_report() -> NodeReport {
     report.services[0].has_stopped = true;
     report.jobs[0].failed_on = Some(2);
     report.checks.insert("c".to_owned(), false);
+    report.unclaimed_backups.push("b".to_owned());
     report.last_errors.insert(3, LastError { service: "s".to_owned(), kind: ErrorKind::StoredState });
     report
 }
@@ -70,7 +71,7 @@ fn requests_and_answers_are_frozen() {
         line(Request::Describe),
         line(Request::ReserveStop { node: 1, millis: 2, service: Some("s".to_owned()) }),
         line(Request::RemoveNode { node: 3 }),
-        line(Description { services: vec![service] }),
+        line(Description { services: vec![service], failing_checks: Vec::new() }),
         line(StopVerdict { refusal: Some("r".to_owned()) }),
         line(Removal { was_member: true, obstacle: Some("o".to_owned()) }),
         line(Request::Report),

@@ -9,7 +9,7 @@ use super::directory::{Directory, Marker};
 use super::kind::{Kind, Layout, Naming};
 use super::node::{Resources, blocking};
 use super::registry::{Admission, Slot};
-use super::restore::StagedBackup;
+use super::restore::{StagedBackup, staged_names};
 use super::{Cluster, Error, Handle};
 
 /// A service that may start.
@@ -40,8 +40,9 @@ impl Cluster {
         #[cfg(feature = "metrics")]
         crate::telemetry::describe();
         let directory = &resources.directory;
-        let markers =
-            directory.markers().map_err(|error| Error::start(format!("the service `{name}`"), error))?;
+        let failed = |error: std::io::Error| Error::start(format!("the service `{name}`"), error);
+        let markers = directory.markers().map_err(failed)?;
+        self.registry.set_staged(staged_names(&directory.path).map_err(failed)?);
         let is_removed = self.config.removing.iter().any(|listed| listed == name);
         let is_new = !is_stored && !markers.iter().any(|marker| marker.service == name);
         let guessable_secret = self.config.guessable_secret();
@@ -58,7 +59,10 @@ impl Cluster {
         } else {
             None
         };
-        let hint = ban.or_else(|| self.why_only_init_creates(directory, &markers, name).filter(|_| is_new));
+        let hint = match ban {
+            None if is_new => self.why_only_init_creates(directory, &markers, name),
+            ban => ban,
+        };
         let admission = Admission { layout, is_stored, is_new, hint, is_removed };
         // This comes first, so that an operator never takes the first service for the only one.
         let kept = markers.iter().filter(|marker| !self.config.removing.contains(&marker.service));
@@ -99,11 +103,14 @@ impl Cluster {
         markers: &[Marker],
         name: &str,
     ) -> Option<&'static str> {
+        let backups = self.registry.unclaimed_backups();
         if directory.was_deleted(name) {
             Some(DELETED)
         } else if self.config.is_local {
             // A program under development gains services in any order.
             None
+        } else if !backups.is_empty() && !backups.iter().any(|backup| backup == name) {
+            Some(UNCLAIMED_BACKUP)
         } else if directory.is_pending(name) {
             // A first start may have ended after a later service had formed.
             None
@@ -159,5 +166,7 @@ const LOST: &str = "it has lost its data on this node, so it joins its peers but
 const REMOVED: &str = "it is in `removing`, so it joins its peers but does not start empty";
 const UNCLAIMED: &str = "the directory has data that no service has claimed before it; check its name and the --service of a \
                          restore before you run `quorate-admin init`";
+const UNCLAIMED_BACKUP: &str = "the folder `restore` has a backup that no service has claimed before it; check that file's name \
+                                before you run `quorate-admin init`";
 const DELETED: &str = "this process has deleted its data, so it joins its peers but does not start empty; if they have none \
                        either, restore a backup, or run `quorate-admin init`";

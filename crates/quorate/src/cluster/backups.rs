@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use quorate_core::internal::with_sources;
 use quorate_core::{ClusterId, InvalidConfig};
 use quorate_kv::lock::job::{Job, Run, Runner, TaskResult};
 use quorate_kv::{Kv, Op, Txn};
@@ -41,12 +42,14 @@ pub struct Backups {
 
 type Upload = Arc<dyn Fn(Backup) -> BoxFuture<'static, TaskResult> + Send + Sync>;
 
-/// A complete backup, for [`Backups::with_upload`].
+/// A backup, for [`Backups::with_upload`]. It has each service, except for an
+/// [optional](Cluster::set_optional) one that cannot be read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Backup {
     /// Its time in UTC, its cluster's ID and its series, such as
     /// `20270103T160502.123Z-80c1f3a97b52e604-5d0c7a11`. Names sort by the clocks of the nodes that wrote them.
+    /// The name ends in `.partial` if an optional service is missing.
     pub name: String,
     /// The file `manifest.json`, and then one `SERVICE.backup` for each service. Upload them in this order, so
     /// that `quorate-admin verify` and a restore refuse a copy that was cut short. The paths are valid until
@@ -196,7 +199,10 @@ impl BackupTask {
         // A second backup of one run would push out that of another interval.
         let name = match folder.find(attempts.names()).await? {
             Some(name) => name,
-            None => self.write(&run, &folder, attempts).await?,
+            None => match self.write(&run, &folder, attempts).await? {
+                Some(name) => name,
+                None => return Ok(()),
+            },
         };
         let newest = Op::put(NEWEST_KEY, folder::time_of(&name));
         if let Err(error) = folder.prune(self.settings.keep, self.clock.now(), Some(name)).await {
@@ -209,15 +215,26 @@ impl BackupTask {
         Ok(())
     }
 
-    /// Writes and uploads a backup, and returns its name.
-    async fn write(&self, run: &Run, folder: &Folder, mut attempts: Attempts) -> Result<String, BoxError> {
+    /// Writes and uploads a backup, and returns its name if it is complete.
+    ///
+    /// An optional service must not keep the others from being uploaded. A backup without it stays partial, so
+    /// that it pushes no backup with that service out.
+    async fn write(
+        &self,
+        run: &Run,
+        folder: &Folder,
+        mut attempts: Attempts,
+    ) -> Result<Option<String>, BoxError> {
         // This frees a full directory once the operator has lowered `keep`. The deletion after the backup
         // reports any failure.
         let _ = folder.prune(self.settings.keep, self.clock.now(), None).await;
-        let services = {
+        let (services, essential) = {
             let registry = self.registry.upgrade().ok_or(Error::Stopping)?;
             let transport = self.transport.as_ref().and_then(Weak::upgrade).ok_or(Error::Stopping)?;
-            manifest::services(&registry, &*transport).await?
+            let services = manifest::services(&registry, &*transport).await?;
+            let names = services.iter().map(|(name, _)| name);
+            let essential = Vec::from_iter(names.filter(|name| !registry.is_optional(name)).cloned());
+            (services, essential)
         };
         let started = self.clock.now();
         let names = Vec::from_iter(services.iter().map(|(name, _)| name.clone()));
@@ -233,15 +250,30 @@ impl BackupTask {
         if let Err(error) = backup.write(services).await {
             // This attempt's files replace those of earlier ones.
             let _ = folder.prune(self.settings.keep, self.clock.now(), None).await;
-            return Err(error.into());
+            // A failure passes the job on, and the next node may be able to read each service.
+            if attempts.names().len() < ATTEMPTS_FOR_PARTIAL {
+                return Err(error.into());
+            }
+            let Some(partial) = folder.partial_with(&draft, essential).await? else {
+                return Err(error.into());
+            };
+            self.upload(partial).await?;
+            run.warn(format!("the backup has only the other services: {error}"));
+            return Ok(None);
         }
-        if let Some(upload) = &self.settings.upload {
-            let backup = folder.set_pending(&mut draft).await?;
-            upload(backup).await.map_err(|error| format!("cannot upload the backup: {error}"))?;
+        if self.settings.upload.is_some() {
+            self.upload(folder.set_pending(&mut draft).await?).await?;
         }
         let path = folder.finish(draft).await?;
         tracing::info!(path = %path.display(), "wrote a backup");
-        Ok(backup_name)
+        Ok(Some(backup_name))
+    }
+
+    async fn upload(&self, backup: Backup) -> TaskResult {
+        let Some(upload) = &self.settings.upload else { return Ok(()) };
+        upload(backup)
+            .await
+            .map_err(|error| format!("cannot upload the backup: {}", with_sources(&*error)).into())
     }
 
     /// Returns the random number that the backups of this store have in common, and chooses it for the first
@@ -264,6 +296,8 @@ impl BackupTask {
 }
 
 const JOB: &str = "quorate-backups";
+/// From this attempt on, a run accepts a backup that lacks optional services.
+const ATTEMPTS_FOR_PARTIAL: usize = 3;
 /// When the newest successful backup began, in the form of RFC 3339.
 pub(super) const NEWEST_KEY: &str = "quorate/backups/newest";
 /// The series of this store's backups, in hexadecimal.

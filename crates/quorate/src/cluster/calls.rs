@@ -1,20 +1,17 @@
 //! Typed calls between members, including from a node to itself.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_transport::backend::Registry;
 use quorate_transport::error::{Reason, RegisterError, RpcError};
 use quorate_transport::{
-    Body, CallError, Handler, Message, NodeIdentity, ProtocolId, Registration, Rpc, SendError, Status,
-    StatusCode, Transport,
+    CallError, Handler, Message, NodeIdentity, ProtocolId, Registration, Rpc, SendError, Status, StatusCode,
+    Transport,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 use super::{Cluster, Error};
 
@@ -89,18 +86,18 @@ impl Cluster {
         rpc.call(&transport, member, request).await
     }
 
-    pub(super) fn loopback(&self) -> Option<Loopback> {
+    fn loopback(&self) -> Option<Loopback> {
         Some(Loopback { peers: self.transport()?, own_handlers: self.own_handlers.clone() })
     }
 }
 
-/// The handlers that a node can call on itself.
+/// The handlers that a node calls on itself, if its transport's own table cannot be used.
 pub(super) fn own_handlers() -> Registry {
     Registry::new(OWN_CALLS_MAX)
 }
 
-/// Adds calls to the local node, which the contract of `Transport` forbids. It therefore stays private.
-pub(super) struct Loopback {
+/// Gives each transport the table of handlers that an `Rpc` to the local node needs.
+struct Loopback {
     peers: Arc<dyn Transport>,
     own_handlers: Registry,
 }
@@ -120,37 +117,16 @@ impl Transport for Loopback {
     }
 
     async fn call(&self, to: NodeId, message: Message) -> Result<Bytes, CallError> {
-        if to != self.local().node {
-            return self.peers.call(to, message).await;
-        }
-        // A request that a peer would refuse must not work only while this node is the leader.
-        if message.body.len() > self.body_max() {
-            return Err(CallError::TooLarge { len: message.body.len(), max: self.body_max() });
-        }
-        let limit = message.deadline.unwrap_or(Duration::MAX);
-        if limit.is_zero() {
-            return Err(CallError::DeadlineExceeded { sent: false });
-        }
-        // As on a peer, the handler has its own task, so that it ends even if the caller is not polled. Dropping
-        // the set cancels it.
-        let answer = self.own_handlers.answer(*self.local(), message.into());
-        let mut task = JoinSet::from_iter([timeout(limit, answer)]);
-        let max = self.body_max();
-        match task.join_next().await {
-            Some(Ok(Ok(Ok(body)))) if body.len() > max => {
-                let text = format!("response of {} bytes exceeds the limit of {max}; split it", body.len());
-                Err(CallError::Remote(Status::new(StatusCode::Failed, text)))
-            }
-            Some(Ok(Ok(answer))) => answer.map(Body::into_bytes).map_err(CallError::Remote),
-            Some(Ok(Err(_))) => Err(CallError::DeadlineExceeded { sent: true }),
-            // The runtime is shutting down.
-            Some(Err(_)) | None => Err(CallError::Indeterminate(Reason::Closed)),
-        }
+        self.peers.call(to, message).await
     }
 
-    /// A call to this node goes through `call`, so it works on any transport and with any wrapper.
+    /// The transport's own table has the limits that the peers' calls count towards. A wrapper may change the
+    /// protocols or bodies on their way to that table.
     fn registry(&self) -> Option<&Registry> {
-        None
+        match self.peers.registry() {
+            Some(registry) if self.peers.wrapped().is_none() => Some(registry),
+            _ => Some(&self.own_handlers),
+        }
     }
 
     fn register(

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use quorate_core::InvalidConfig;
+use quorate_core::internal::with_sources;
 use quorate_driver::handle::Unhealthy;
 use quorate_operator::layout::is_service_name;
 use tokio::task::JoinSet;
@@ -21,10 +22,11 @@ impl Cluster {
     /// Adds a named check of the application's own, such as of its port or its database. The node is
     /// [ready](crate::cluster#readiness) only while the latest run of each check has succeeded.
     ///
-    /// The node runs `check` at once, and then once in each `interval` until it stops. Until the first success, it
-    /// runs the check at least once a second. The check must not block its thread; use `spawn_blocking` for that. A run fails if it returns
-    /// an error, panics, or has not ended when the next is due. The status and `/ready` name a failing check.
-    /// Only the log has its error, which may quote a password.
+    /// The node runs `check` at once, and then once in each `interval` until it stops. Until the first success, a
+    /// failed run is repeated within a second. A run fails if it returns an error, panics, or has not ended within
+    /// `interval`. The check must not block its thread; use `spawn_blocking` for that.
+    ///
+    /// The status and `/ready` name a failing check. Only the log has its error, which may quote a password.
     ///
     /// Add the checks before you start the services, so that the node is never ready without them.
     ///
@@ -130,7 +132,8 @@ async fn repeat(checks: Weak<Checks>, name: String, interval: Duration, mut chec
             match result {
                 Ok(()) => tracing::info!(check = name, "the check passes"),
                 Err(error) => {
-                    tracing::warn!(check = name, %error, "the check fails, so the node is not ready")
+                    let error = with_sources(&*error);
+                    tracing::warn!(check = name, %error, "the check fails, so the node is not ready");
                 }
             }
             let Some(checks) = checks.upgrade() else { return };

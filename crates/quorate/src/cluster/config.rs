@@ -11,7 +11,7 @@ use quorate_operator::layout;
 use quorate_raft::Seed;
 use quorate_raft::seed::Autopilot;
 
-use super::settings::required;
+use super::settings::fields::required;
 use super::wall_clock::WallClock;
 
 /// A node's settings. All nodes can have the same, except for `zone`, `advertise` and `node`.
@@ -89,7 +89,8 @@ pub struct Config {
     /// ms, and a lower value changes nothing.
     #[doc(alias("RTT", "latency", "election timeout"))]
     pub round_trip: Duration,
-    /// The cache of each key-value store, in bytes: at least 1 MiB. Default 256 MiB.
+    /// The cache of each key-value store, in bytes: at least 1 MiB. Default 256 MiB. The leaderless store
+    /// caches up to a quarter as much of its file.
     pub cache_bytes: usize,
     /// How many bytes of history each key-value store keeps, for watches and scans of earlier revisions. Each
     /// new leader sets its own value. The default, `None`, leaves the store's limit as it is, which is 64 MiB

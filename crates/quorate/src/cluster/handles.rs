@@ -103,6 +103,9 @@ pub(super) struct State {
     pub(super) open_calls: OpenCalls,
     #[cfg(feature = "resilience-distributed")]
     pub(super) rate_limits: Option<super::rate_limits::RateLimits>,
+    /// The names of the limiters that have fetched their buckets.
+    #[cfg(feature = "resilience-distributed")]
+    pub(super) ready_rate_limits: std::collections::BTreeSet<String>,
     #[cfg(feature = "kv-redb")]
     pub(super) stores: Vec<quorate_kv::Kv>,
     #[cfg(feature = "kv-redb")]

@@ -93,7 +93,7 @@ pub(super) async fn services(
     Ok(services.into_iter().collect())
 }
 
-/// Reads a folder's manifest. A folder of an earlier release may have none.
+/// Reads a folder's manifest. An older backup, or a folder that an operator has put together, has none.
 pub(super) fn read(folder: &Path) -> io::Result<Option<Manifest>> {
     let bytes = match fs::read(folder.join(Manifest::FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

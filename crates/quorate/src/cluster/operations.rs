@@ -87,14 +87,18 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// [`Error::NotRemoved`] after `limit`, with what a service waits for. [`Error::Config`] for this node's
-    /// own ID.
+    /// [`Error::NotRemoved`] after `limit`, with what a service waits for. Also if an
+    /// [optional](Self::set_optional) service has stopped on this node, once the other services have removed the
+    /// node. [`Error::Config`] for this node's own ID.
     #[doc(alias("decommission", "scale in"))]
     pub async fn remove_node(&self, node: NodeId, limit: Duration) -> Result<(), Error> {
         InvalidConfig::require(node != self.node_id(), "node", node, "another node, which has stopped")?;
         let deadline = Instant::now() + limit.min(REMOVAL_TIME_MAX);
-        for (name, service) in self.registry.all_services()? {
-            let removed = remove_member(&*service, node, deadline).await;
+        for (name, service) in self.registry.each_service()? {
+            let removed = match service {
+                Ok(service) => remove_member(&*service, node, deadline).await,
+                Err(reason) => Err(reason.into()),
+            };
             removed.map_err(|source| Error::NotRemoved { node, service: name, source })?;
         }
         Ok(())
@@ -138,7 +142,8 @@ impl Cluster {
     pub async fn verify(&self) -> Result<(), Error> {
         let log = self.resources().await?.directory.log.group(0);
         blocking(move || log.verify()).await?.map_err(|error| Error::Log { source: error.into() })?;
-        for (name, service) in self.registry.all_services()? {
+        for (name, service) in self.registry.each_service()? {
+            let service = service.map_err(|reason| Error::task("verify", &name, reason))?;
             service.verify().await.map_err(|error| Error::task("verify", &name, error))?;
         }
         Ok(())

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use quorate_core::NodeId;
 use quorate_driver::network::Network;
 use quorate_operator::protocol::{
-    Description, PROTOCOL, Reclaimed, Removal, Request, ServiceDescription, StopVerdict, decode, encode,
+    PROTOCOL, Reclaimed, Removal, Request, ServiceDescription, StopVerdict, decode, encode,
 };
 use quorate_transport::{Body, CallError, Incoming, Message, NodeIdentity, Status, StatusCode, Transport};
 
 use super::ServiceStatus;
 use super::error::BoxError;
 use super::lifecycle::{Lifecycle, Urgency};
-use super::registry::{Registry, without_stop_reason};
+use super::registry::{GIVEN_UP, Registry, without_stop_reason};
 use super::status::{Board, Reporter};
 
 /// Answers operators until the result is dropped.
@@ -65,7 +65,7 @@ impl Server {
         deadline: Option<Duration>,
     ) -> Result<Bytes, Status> {
         match request {
-            Request::Describe => encode(&describe(&self.registry)),
+            Request::Describe => encode(&self.reporter.describe()),
             Request::Report => encode(&self.reporter.report().await),
             Request::Status => encode(&&*self.board.current().await.ok_or_else(stopping)?),
             Request::NoteError(error) => {
@@ -106,12 +106,13 @@ impl Server {
     }
 
     async fn reclaim_space(&self, only: Option<&str>) -> Result<(), BoxError> {
-        let mut services = self.registry.all_services()?;
-        services.retain(|name, _| only.is_none_or(|only| only == name));
+        let mut services = self.registry.each_service()?;
+        services.retain(|(name, _)| only.is_none_or(|only| only == name));
         if services.is_empty() {
             return Err("it does not run that service, or is adding or removing it".into());
         }
         for (name, service) in services {
+            let service = service.map_err(|reason| format!("{name}: {reason}"))?;
             service.reclaim_space().await.map_err(|error| format!("{name}: {error}"))?;
         }
         Ok(())
@@ -121,9 +122,11 @@ impl Server {
         let answer = match service {
             None => self.registry.reserve_stop(time).await,
             Some(name) => {
-                let services = self.registry.all_services().map_err(|error| error.to_string())?;
+                let services = self.registry.each_service().map_err(|error| error.to_string())?;
                 let unknown = || format!("it does not run `{name}`, or is adding or removing that service");
-                services.get(name).ok_or_else(unknown)?.reserve_stop(time).await
+                let (_, service) =
+                    services.into_iter().find(|(other, _)| other == name).ok_or_else(unknown)?;
+                service?.reserve_stop(time).await
             }
         };
         answer.map_err(|refusal| refusal.reason().to_owned())
@@ -144,7 +147,8 @@ impl Server {
         if let Some(name) = self.registry.unstarted().keys().next() {
             return Err(format!("{name} on node {}: {UNSTARTED}", self.node).into());
         }
-        for (name, service) in self.registry.all_services()? {
+        for (name, service) in self.registry.each_service()? {
+            let service = service.map_err(|reason| format!("{name} on node {}: {reason}", self.node))?;
             service.remove_member(node).await.map_err(|error| format!("{name}: {error}"))?;
         }
         Ok(())
@@ -167,7 +171,7 @@ impl Server {
     }
 }
 
-pub(super) fn describe(registry: &Registry) -> Description {
+pub(super) fn describe_services(registry: &Registry) -> Vec<ServiceDescription> {
     // A service that starts during this call must be in one of the two lists.
     let unstarted = registry.unstarted();
     let layouts = registry.layouts();
@@ -190,7 +194,7 @@ pub(super) fn describe(registry: &Registry) -> Description {
         is_required: true,
         problem: Some(UNSTARTED.to_owned()),
     }));
-    Description { services }
+    services
 }
 
 fn stopping() -> Status {
@@ -199,5 +203,4 @@ fn stopping() -> Status {
 
 pub(super) const UNSTARTED: &str = "the node has data of this service, but has not started it; if the program no longer has the \
                          service, list it in `removing` or delete its data";
-const GIVEN_UP: &str = "this optional service has stopped; see the node's log, and restart the node";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

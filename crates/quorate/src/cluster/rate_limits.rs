@@ -24,9 +24,9 @@ impl Cluster {
     /// come last. They follow a change within a second. Until this node has joined, it counts as the only
     /// member, so serve requests only once it is [`ready`](Self::ready).
     ///
-    /// The call waits until the limiter has [fetched its buckets](Limiters::ready). A repeated call returns
-    /// the same limiter. If you have raised [`round_trip`](super::Config::round_trip), the limiter's
-    /// `deadline` is at least three round trips.
+    /// The call waits until the limiter has [fetched its buckets](Limiters::ready). Once it has returned,
+    /// later calls return the same limiter without waiting for other members. If you have raised
+    /// [`round_trip`](super::Config::round_trip), the limiter's `deadline` is at least three round trips.
     ///
     /// A limiter stores nothing and is not a service, so it does not affect the node's health. A stopping
     /// node hands its buckets to the other members and fetches them when it starts again, so a rolling deploy
@@ -63,8 +63,11 @@ impl Cluster {
         }
         let limiters = self.limiters().await?;
         let limiter = limiters.limiter(name, config)?;
-        // The node may already be healthy, so nothing else keeps requests away.
-        limiters.ready().await;
+        if !self.handles.lock().ready_rate_limits.contains(name) {
+            // The node may already be healthy, so nothing else keeps requests away.
+            limiters.ready().await;
+            self.handles.lock().ready_rate_limits.insert(name.to_owned());
+        }
         Ok(limiter)
     }
 

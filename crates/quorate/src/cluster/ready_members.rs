@@ -199,7 +199,7 @@ async fn changed_readiness(readiness: &Readiness, known: Option<bool>) -> bool {
 }
 
 /// Asks whether a node is ready. The request is the byte 0, or the byte 1 and the last answer. The response is
-/// the byte 0 or 1. Release 0.1.5 refuses it, and so never counts as ready.
+/// the byte 0 or 1. The previous release refuses it, and so never counts as ready.
 const IS_READY: Rpc<Option<bool>, bool> = Rpc::frozen(ProtocolId::new(0x0065)).on_lane(Lane::Control);
 const HOLD_MAX: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

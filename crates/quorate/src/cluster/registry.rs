@@ -57,6 +57,8 @@ struct State {
     entries: BTreeMap<String, Entry>,
     /// The services that have had data in the node's directory, except those in `Config::removing`.
     stored: BTreeMap<String, Kind>,
+    /// The services that had a backup in the directory's folder `restore`, when the latest service started.
+    staged: Vec<String>,
     removing: Vec<String>,
     is_closed: bool,
     /// The other nodes count this one as stopped until then.
@@ -192,25 +194,42 @@ impl Registry {
             .collect()
     }
 
-    /// All required services by name, for a task that must not leave one out.
-    pub(super) fn all_services(&self) -> Result<BTreeMap<String, Arc<dyn Service>>, Error> {
-        let started = |(name, service): (String, MaybeStarted)| match service {
-            Ok(service) => Ok((name, service)),
-            Err(reason) => Err(Error::task("use", &name, reason)),
-        };
-        self.each_service()?.into_iter().map(started).collect()
-    }
-
-    /// Like [`all_services`](Self::all_services), for a task that goes on without a service that is starting.
+    /// All required services by name, for an operator's task.
+    ///
+    /// Most tasks end at the first failure. So the optional services come last, where they hold up no other
+    /// service. A service that is starting comes first, so that the task has changed nothing yet.
     pub(super) fn each_service(&self) -> Result<Vec<(String, MaybeStarted)>, Error> {
         if self.lock().is_closed {
             return Err(Error::Stopping);
         }
-        let entries = self.required();
+        let mut entries = self.required();
         if entries.is_empty() {
             return Err(Error::start("the task", self.why_no_required_service()));
         }
-        Ok(entries.into_iter().map(|(name, entry)| (name, entry.service.ok_or(STARTING))).collect())
+        entries.sort_by_cached_key(|(_, entry)| {
+            (entry.is_optional, entry.is_given_up(), entry.service.is_some())
+        });
+        Ok(entries.into_iter().map(|(name, entry)| (name, entry.usable_service())).collect())
+    }
+
+    pub(super) fn is_optional(&self, name: &str) -> bool {
+        self.lock().entries.get(name).is_some_and(|entry| entry.is_optional)
+    }
+
+    pub(super) fn is_given_up(&self, name: &str) -> bool {
+        self.lock().entries.get(name).is_some_and(Entry::is_given_up)
+    }
+
+    pub(super) fn set_staged(&self, staged: Vec<String>) {
+        self.lock().staged = staged;
+    }
+
+    /// The staged backups whose names the program has neither started nor listed for removal.
+    pub(super) fn unclaimed_backups(&self) -> Vec<String> {
+        let state = self.lock();
+        let is_unclaimed =
+            |name: &&String| !state.entries.contains_key(*name) && !state.removing.contains(name);
+        state.staged.iter().filter(is_unclaimed).cloned().collect()
     }
 
     pub(super) fn set_stored(&self, stored: BTreeMap<String, Kind>) {
@@ -436,3 +455,5 @@ const NO_SERVICE: &str = "no service has been started";
 const NO_REQUIRED_SERVICE: &str =
     "no service has been started, except for those that await `init` or are in `removing`";
 pub(super) const STARTING: &str = "it is starting";
+pub(super) const GIVEN_UP: &str =
+    "this optional service has stopped; see the node's log, and restart the node";

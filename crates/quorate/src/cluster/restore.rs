@@ -64,6 +64,22 @@ impl StagedBackup {
     }
 }
 
+/// The names of the backups in a node's directory that no service has claimed yet.
+pub(super) fn staged_names(directory: &Path) -> io::Result<Vec<String>> {
+    let files = match directory.join(RESTORE_FOLDER).read_dir() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        files => files?,
+    };
+    let mut names = Vec::new();
+    for file in files {
+        if let Some(name) = file?.file_name().to_string_lossy().strip_suffix(BACKUP_FILE) {
+            names.push(name.to_owned());
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
 /// Refuses a backup of another kind of service while the file has its first name, so that the operator can
 /// replace it. A damaged file passes, because the restore reports that.
 fn require_kind(file: &Path, kind: Kind) -> io::Result<()> {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use quorate_core::InvalidConfig;
 
-use super::settings::read_text;
+use super::settings::text::read_text;
 use super::{Config, Error};
 
 /// Reads the secret of `field` from the file `name`, which starts at `folder`. Several secrets may be on

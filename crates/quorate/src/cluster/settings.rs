@@ -1,45 +1,22 @@
 //! Loads a [`Config`]. Each source gives its values as text, so that all are read by the same rules.
 
+pub(super) mod fields;
+pub(super) mod text;
 mod variables;
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::Path;
 
 use quorate_core::InvalidConfig;
 use serde::{Deserialize, Deserializer};
 use toml::Value;
 
+use self::fields::{RETIRED, VARIABLES};
+use self::text::{read_text, trim};
 pub(super) use self::variables::Variables;
 use self::variables::is_secret;
 use super::error::BoxError;
 use super::{Config, Error, secrets};
-
-/// Each field with its environment variable. The first three variables are also those of `quorate-admin`.
-const VARIABLES: [(&str, &str); 19] = [
-    ("name", "QUORATE_CLUSTER_NAME"),
-    ("seed", "QUORATE_SEED_ADDRESS"),
-    ("secret", "QUORATE_SECRET"),
-    ("directory", "QUORATE_DIRECTORY"),
-    ("client_secret", "QUORATE_CLIENT_SECRET"),
-    ("listen", "QUORATE_LISTEN"),
-    ("advertise", "QUORATE_ADVERTISE"),
-    ("size", "QUORATE_SIZE"),
-    ("zone", "QUORATE_ZONE"),
-    ("may_bootstrap", "QUORATE_MAY_BOOTSTRAP"),
-    ("removing", "QUORATE_REMOVING"),
-    ("node", "QUORATE_NODE"),
-    ("http", "QUORATE_HTTP"),
-    ("stop_timeout", "QUORATE_STOP_TIMEOUT"),
-    ("stop_delay", "QUORATE_STOP_DELAY"),
-    ("round_trip", "QUORATE_ROUND_TRIP"),
-    ("cache_bytes", "QUORATE_CACHE_BYTES"),
-    ("history_bytes", "QUORATE_HISTORY_BYTES"),
-    ("history_age", "QUORATE_HISTORY_AGE"),
-];
-
-/// The fields that `init` has replaced. A config that has them still loads.
-const RETIRED: [(&str, &str); 2] = [("await_restore", "QUORATE_AWAIT_RESTORE"), ("adding", "QUORATE_ADDING")];
 
 impl Config {
     /// Reads the [environment variables](super#settings). Loading does not check the ranges; a start does.
@@ -206,24 +183,6 @@ fn with_secret_files(mut table: Table, folder: &Path) -> Result<Table, Error> {
     Ok(table)
 }
 
-/// Reads a small text file in UTF-8 or UTF-16.
-pub(super) fn read_text(path: &Path) -> Result<String, BoxError> {
-    let mut bytes = Vec::new();
-    std::fs::File::open(path)?.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
-    if bytes.len() > FILE_BYTES_MAX {
-        return Err("it is larger than 16 MiB".into());
-    }
-    let utf_16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16(&Vec::from_iter(rest.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])))).ok()
-    };
-    let text = match &bytes[..] {
-        [0xff, 0xfe, rest @ ..] => utf_16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf_16(rest, u16::from_be_bytes),
-        _ => String::from_utf8(bytes).ok(),
-    };
-    Ok(text.ok_or("it is neither UTF-8 nor UTF-16 text")?.replace("\r\n", "\n").replace('\r', "\n"))
-}
-
 fn read(path: &Path) -> Result<Table, BoxError> {
     let text = read_text(path)?;
     // The error's own text quotes the line, which may have a secret.
@@ -244,20 +203,6 @@ fn parse_error(text: &str, error: &toml::de::Error) -> String {
     }
 }
 
-pub(super) fn required(field: &'static str, value: &str) -> Result<(), InvalidConfig> {
-    let allowed = format!("a value in the config or in {}", variable_name(field));
-    InvalidConfig::require(!trim(value).is_empty(), field, format_args!("not set"), allowed)
-}
-
-fn variable_name(field: &str) -> &'static str {
-    VARIABLES.iter().chain(&RETIRED).find(|(known, _)| *known == field).expect("each field has a variable").1
-}
-
-/// Environment files and manifests leave quotes, line ends and byte order marks in their values.
-fn trim(text: &str) -> &str {
-    text.trim_matches(|letter: char| letter.is_whitespace() || "\"'\u{feff}".contains(letter))
-}
-
 fn names(text: &str) -> Vec<String> {
     text.split([',', ' ']).map(trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
@@ -269,5 +214,3 @@ fn flag(text: &str) -> Option<bool> {
         _ => None,
     }
 }
-
-const FILE_BYTES_MAX: usize = 16 << 20;

@@ -288,7 +288,7 @@ fn age_of(time: &str) -> Option<u64> {
     Some(age.unwrap_or_else(|ahead| ahead.duration()).as_secs())
 }
 
-const KV_VERSION: u32 = 2;
+const KV_VERSION: u32 = 3;
 const REGISTRY_VERSION: u32 = 0;
 /// The entries that a lease's renewal or the job `answer` can have in flight.
 const LAG_MAX: u64 = 4;

@@ -87,6 +87,25 @@ impl Folder {
         Ok(Backup { name: draft.name.clone(), files })
     }
 
+    /// The files of a failed attempt, if it has saved any service and each of the `essential` ones.
+    pub(super) async fn partial_with(
+        &self,
+        draft: &Draft,
+        essential: Vec<String>,
+    ) -> Result<Option<Backup>, BoxError> {
+        let path = draft.path.clone();
+        // The attempt's own error says why there is no manifest.
+        let Ok(Some(manifest)) = blocking(move || manifest::read(&path)).await? else { return Ok(None) };
+        let saved = manifest.services.into_iter().filter(|service| service.error.is_none());
+        let saved = Vec::from_iter(saved.map(|service| service.name));
+        if saved.is_empty() || !essential.iter().all(|service| saved.contains(service)) {
+            return Ok(None);
+        }
+        let mut files = vec![draft.path.join(Manifest::FILE)];
+        files.extend(saved.iter().map(|service| draft.path.join(format!("{service}{BACKUP_FILE}"))));
+        Ok(Some(Backup { name: format!("{}{PARTIAL}", draft.name), files }))
+    }
+
     /// Gives a draft its final name.
     pub(super) async fn finish(&self, draft: Draft) -> Result<PathBuf, BoxError> {
         self.on_disk(move |folder| {

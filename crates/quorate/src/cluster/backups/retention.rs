@@ -23,7 +23,7 @@ pub(super) enum Stage {
 }
 
 impl Stored {
-    /// `None` for a backup of an earlier release, or if the manifest cannot be read.
+    /// `None` if the backup has no manifest with a number, or if the manifest cannot be read.
     pub(super) fn sequence(&self) -> Option<u64> {
         self.manifest.as_ref()?.sequence
     }

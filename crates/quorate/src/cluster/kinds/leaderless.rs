@@ -68,7 +68,7 @@ impl Cluster {
     /// use quorate::cluster::{Cluster, Error};
     /// use quorate::replication::quorum::{Keyspace, Store};
     ///
-    /// /// The previous release also had the keyspace `carts`.
+    /// /// An earlier version of the program also had the keyspace `carts`.
     /// async fn start(cluster: &Cluster) -> Result<Store, Error> {
     ///     let keyspaces = [("views".into(), Keyspace::COUNTER)];
     ///     cluster.quorum_with("shop", keyspaces, |it| it.retire_keyspace("carts")).await
@@ -106,7 +106,8 @@ impl Cluster {
         let resources = self.resources().await?;
         let path = resources.directory.path.join(format!("{name}{LEADERLESS_FILE}"));
         let size = self.config.size;
-        let opened = blocking(move || StoreFile::open(path, size > 1)).await?;
+        let cache_bytes = self.config.cache_bytes;
+        let opened = blocking(move || StoreFile::open(path, size > 1, cache_bytes)).await?;
         let mut file = opened.map_err(|error| Error::start(format!("the service `{name}`"), error))?;
         let layout = Layout { kind: Kind::QUORUM, group: None };
         let Admitted { slot, may_bootstrap, ban, backup } =
@@ -138,7 +139,10 @@ impl Cluster {
 
         let has_data = file.has_data();
         let damaged = file.damaged();
-        let ban = ban.or(damaged.is_some().then_some(DAMAGED));
+        let ban = match ban {
+            None if damaged.is_some() => Some(DAMAGED),
+            ban => ban,
+        };
         seed.may_bootstrap = may_bootstrap;
         let retired = match settings.retired(&file.recovered, &self.config.removing) {
             Ok(retired) => retired,
@@ -152,7 +156,7 @@ impl Cluster {
         for keyspace in retired {
             builder = builder.retire_keyspace(keyspace);
         }
-        let started = builder.start_without_waiting().await;
+        let started = builder.start().await;
         let is_unconfirmed = has_data && !is_restored && markers.iter().all(|it| it.service != name);
         let store = match started {
             Ok(store) => store,

@@ -14,8 +14,8 @@ impl Cluster {
     /// any one node, or use `quorate-admin raise-replicas`.
     ///
     /// A new service starts with `size` replicas. An existing one rises by itself only to three, because each
-    /// further replica copies all its data. So call this after you have raised `size` above three, or have
-    /// upgraded such a cluster from release 0.1.5. All nodes must be up, and have the same `size`.
+    /// further replica copies all its data. So call this after you have raised `size` above three, or after
+    /// the rolling upgrade of such a cluster from the previous release. All nodes must be up, and have the same `size`.
     ///
     /// It lowers no number, and leaves one that your program has set as it is. The services keep serving.
     ///
@@ -38,7 +38,11 @@ impl Cluster {
     #[doc(alias("replication factor", "set_replicas"))]
     pub async fn raise_replicas(&self, limit: Duration) -> Result<(), Error> {
         let deadline = Instant::now() + limit.min(LIMIT_MAX);
-        for (name, service) in self.registry.all_services()? {
+        for (name, service) in self.registry.each_service()? {
+            let service = match service {
+                Ok(service) => service,
+                Err(reason) => return Err(Error::NotRaised { service: name, source: reason.into() }),
+            };
             let mut source = BoxError::from("the new replicas are still copying their data");
             let attempts = async {
                 while let Err(error) = service.raise_replicas().await {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_driver::handle::Unhealthy;
 
-use super::STARTING;
+use super::{GIVEN_UP, MaybeStarted, STARTING};
 use crate::cluster::kind::Layout;
 use crate::cluster::service::Service;
 
@@ -44,6 +44,10 @@ impl Entry {
     /// Whether it has stopped, and the node runs on without it.
     pub(super) fn is_given_up(&self) -> bool {
         self.is_optional && self.health().is_err_and(|why| why.is_stopped())
+    }
+
+    pub(super) fn usable_service(self) -> MaybeStarted {
+        if self.is_given_up() { Err(GIVEN_UP) } else { self.service.ok_or(STARTING) }
     }
 
     pub(super) fn has_formed(&self) -> bool {

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use quorate_core::InvalidConfig;
 
-use super::{RETIRED, VARIABLES, trim, variable_name};
+use super::fields::{RETIRED, VARIABLES, variable_name};
+use super::text::trim;
 use crate::cluster::{Error, secrets};
 
 pub(in crate::cluster) struct Variables(BTreeMap<String, OsString>);

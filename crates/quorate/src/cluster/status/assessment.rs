@@ -90,13 +90,15 @@ impl<'a> Assessment<'a> {
         if !node.state.answers() || node.state == NodeState::Stopping {
             return None;
         }
-        let mut needed = self.required().filter(|service| !service.serves || service.has_voter(node.id));
+        // The other nodes already do without an optional service that has stopped on this one.
+        let running = || self.required().filter(|service| !service.has_stopped_on(node.id));
+        let mut needed = running().filter(|service| !service.serves || service.has_voter(node.id));
         if needed.any(|service| service.fault_tolerance == 0) {
             return Some(false);
         }
         // A node with an unhealthy service may be getting a vote or a replica that no list has yet.
         let has_services = node.report.is_some_and(|report| !report.services.is_empty());
-        (has_services && self.required().all(|service| service.is_healthy_on(node.id))).then_some(true)
+        (has_services && running().all(|service| service.is_healthy_on(node.id))).then_some(true)
     }
 }
 
@@ -193,6 +195,10 @@ impl<'a> Service<'a> {
 
     pub(super) fn is_healthy_on(&self, id: u64) -> bool {
         self.reports.get(&id).is_some_and(|report| report.problem.is_none())
+    }
+
+    fn has_stopped_on(&self, id: u64) -> bool {
+        self.reports.get(&id).is_some_and(|report| report.has_stopped)
     }
 
     /// Whether all nodes that run it are ready without it.

@@ -23,6 +23,7 @@ enum Cause {
     MigrationFailed,
     Disputed,
     TypesDiffer,
+    BackupUnclaimed,
     AwaitsInit,
     Forming,
     NodeUnreachable,

@@ -40,7 +40,7 @@ async fn report(job: &StartedJob, is_backup: bool, now: SystemTime) -> JobReport
         JobResult::None
     };
     // The previous release records no date for a run. The holder of the lock then has an estimate.
-    let estimate = status.last_success.map(|success| success.began).filter(|_| !is_backup);
+    let estimate = if is_backup { None } else { status.last_success.map(|success| success.began) };
     let began = history.and_then(|history| history.began).or(estimate);
     let failure = history.and_then(|history| history.failure);
     JobReport {

@@ -23,7 +23,7 @@ pub(in crate::cluster) async fn answer<B>(
                 .header(header::CONTENT_TYPE, "text/plain; charset=utf-8")
                 .body("the node is stopping\n".to_owned()),
         },
-        // Any other client gets the 404 of earlier releases, so that a probe of `/` does not begin to pass.
+        // Any other client gets a 404, so that a probe of `/` does not pass.
         "/" if asks_for_html(request) => response
             .header(header::CONTENT_TYPE, "text/html; charset=utf-8")
             .header(header::CONTENT_SECURITY_POLICY, POLICY)

@@ -10,8 +10,8 @@ use std::time::Duration;
 use futures_util::future::{join_all, join3};
 use quorate_driver::init::Stage;
 use quorate_operator::layout::LEADERLESS_FILE;
-use quorate_operator::protocol::ServiceDescription;
-use quorate_operator::report::{Fault, NodeReport, ServiceReport};
+use quorate_operator::protocol::{Description, ServiceDescription};
+use quorate_operator::report::{Fault, NodeReport, ReplicaReport, ServiceReport};
 use tokio::time::{Instant, timeout};
 
 use super::last_errors::LastErrors;
@@ -20,7 +20,7 @@ use crate::cluster::handles::Handles;
 use crate::cluster::kind::Kind;
 use crate::cluster::lifecycle::Lifecycle;
 use crate::cluster::node::blocking;
-use crate::cluster::operator::describe;
+use crate::cluster::operator::describe_services;
 use crate::cluster::readiness::Readiness;
 use crate::cluster::registry::Registry;
 use crate::cluster::volume::Volume;
@@ -81,8 +81,18 @@ impl Reporter {
         }
     }
 
+    /// The short form, which needs neither the disk nor a service's task.
+    pub(in crate::cluster) fn describe(&self) -> Description {
+        let mut checks = self.checks.results();
+        checks.retain(|_, passes| !*passes);
+        Description {
+            services: describe_services(&self.registry),
+            failing_checks: checks.into_keys().collect(),
+        }
+    }
+
     pub(in crate::cluster) async fn report(&self) -> NodeReport {
-        let services = describe(&self.registry).services.into_iter().map(|service| self.service(service));
+        let services = describe_services(&self.registry).into_iter().map(|service| self.service(service));
         #[cfg(feature = "kv-redb")]
         let jobs = super::jobs::reports(&self.handles, self.config.wall_clock.now());
         #[cfg(not(feature = "kv-redb"))]
@@ -105,6 +115,7 @@ impl Reporter {
             services,
             jobs,
             checks: self.checks.results(),
+            unclaimed_backups: self.registry.unclaimed_backups(),
             last_errors: self.last_errors.all(),
         }
     }
@@ -115,18 +126,9 @@ impl Reporter {
 
     async fn service(&self, description: ServiceDescription) -> ServiceReport {
         let ServiceDescription { name, kind, is_required, problem } = description;
-        let own = self.registry.status().services.into_iter().find(|service| service.name == name);
-        let optional = own.filter(|service| service.is_optional);
-        let is_optional = optional.is_some();
-        let has_stopped = optional.is_some_and(|service| service.health.is_err_and(|why| why.is_stopped()));
-        let mut replica = match self.registry.service(&name).filter(|_| !has_stopped) {
-            Some(service) => timeout(PART_TIMEOUT, service.report()).await.ok().and_then(Result::ok),
-            None => None,
-        };
-        let was_healthy = self.were_healthy.lock().unwrap_or_else(PoisonError::into_inner).contains(&name);
-        if let (Some(replica), false) = (&mut replica, was_healthy) {
-            replica.fault = replica.fault.or(Some(Fault::Rejoining));
-        }
+        let is_optional = self.registry.is_optional(&name);
+        let has_stopped = self.registry.is_given_up(&name);
+        let replica = if has_stopped { None } else { self.replica(&name).await };
         let stage = self.registry.stage(&name);
         let is_added = !is_required && stage == Some(Stage::Forming) && !self.config.removing.contains(&name);
         let awaits_init = stage == Some(Stage::AwaitsInit);
@@ -143,6 +145,17 @@ impl Reporter {
             is_optional,
             has_stopped,
         }
+    }
+
+    /// `None` while the service starts, or if it does not answer in time.
+    async fn replica(&self, name: &str) -> Option<ReplicaReport> {
+        let service = self.registry.service(name)?;
+        let Ok(Ok(mut replica)) = timeout(PART_TIMEOUT, service.report()).await else { return None };
+        let was_healthy = self.were_healthy.lock().unwrap_or_else(PoisonError::into_inner).contains(name);
+        if !was_healthy && replica.fault.is_none() {
+            replica.fault = Some(Fault::Rejoining);
+        }
+        Some(replica)
     }
 
     async fn disk(&self) -> Disk {

@@ -33,6 +33,7 @@ pub(super) struct Peer {
     pub(super) slow_round_trip: Option<Duration>,
 }
 
+#[expect(clippy::large_enum_variant, reason = "most peers give a report")]
 pub(super) enum Answer {
     Report(NodeReport),
     Silence(String),

@@ -45,7 +45,11 @@ impl Companions {
             let store = store.clone();
             let started = Arc::clone(&started);
             waiting.spawn(async move {
-                if store.found_cluster().await.is_ok() && started.get_or_init(|| start(&store)).is_err() {
+                if store.found_cluster().await.is_err() {
+                    return;
+                }
+                let servers = started.get_or_init(|| start(&store));
+                if servers.is_err() {
                     store.shutdown().await;
                 }
             });
@@ -70,7 +74,8 @@ impl Servers {
         announcement: Option<Registration>,
         damaged: Option<PathBuf>,
     ) -> Result<Self, BoxError> {
-        if let Some(damaged) = damaged.filter(|_| store.view().replicas == 1) {
+        let is_only_replica = store.view().replicas == 1;
+        if let (Some(damaged), true) = (damaged, is_only_replica) {
             return Err(format!(
                 "{} had the only replica of its keys; restore a backup, or delete it to accept the loss",
                 damaged.display()

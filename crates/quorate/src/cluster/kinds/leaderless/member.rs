@@ -50,6 +50,11 @@ impl Leaderless {
         next_members(view).iter().filter(|member| member.node != node).count() >= self.size
     }
 
+    /// Whether a newer process has this node's ID.
+    fn is_displaced(&self) -> bool {
+        self.transport.upgrade().is_some_and(|transport| transport.duplicate_nodes().contains(&self.node))
+    }
+
     async fn check_removal(&self, node: NodeId) -> Result<(), BoxError> {
         let view = self.store.view();
         if next_members(&view).iter().all(|member| member.node != node) {
@@ -90,19 +95,17 @@ impl Service for Leaderless {
         if let Some(failure) = self.companions.failure() {
             return Err(Unhealthy::stopped(failure));
         }
-        if !self.has_formed() && !health.as_ref().is_err_and(Unhealthy::is_stopped) {
+        if health.as_ref().is_err_and(Unhealthy::is_stopped) {
+            return health;
+        }
+        if !self.has_formed() {
             let obstacle = self.searches.as_ref().and_then(|searches| searches.obstacle(&self.service));
             return Err(Unhealthy::new(obstacle.unwrap_or_else(|| STARTING.to_owned())));
         }
-        let why = match health {
-            Err(why) if !why.is_stopped() => why,
-            health => return health,
-        };
-        if self.transport.upgrade().is_some_and(|transport| transport.duplicate_nodes().contains(&self.node))
-        {
-            return Err(Unhealthy::new(format!("{why}; {DISPLACED}")));
+        match health {
+            Err(why) if self.is_displaced() => Err(Unhealthy::new(format!("{why}; {DISPLACED}"))),
+            health => health,
         }
-        Err(why)
     }
 
     async fn members(&self) -> Result<Vec<NodeId>, BoxError> {

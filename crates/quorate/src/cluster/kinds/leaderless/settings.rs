@@ -77,5 +77,5 @@ impl QuorumSettings {
     }
 }
 
-/// The previous release stopped at this number, so an upgrade copies nothing.
+/// Each further replica copies all data, so it needs an operator.
 const AUTOMATIC_REPLICAS_MAX: u8 = 3;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_operator::layout::BACKUP_FILE;
 use quorate_operator::report::{ErrorKind, Fault, LastError};
 use quorate_operator::status::NodeState;
 
@@ -12,6 +13,7 @@ use crate::cluster::status::last_errors;
 pub(super) fn of(assessment: &Assessment<'_>) -> Vec<Draft> {
     let mut drafts = Vec::from_iter(assessment.nodes.iter().filter_map(|node| of_node(assessment, node)));
     drafts.extend(assessment.nodes.iter().filter_map(failing_checks));
+    drafts.extend(assessment.nodes.iter().filter_map(|node| unclaimed_backups(assessment, node)));
     for service in assessment.required() {
         let of_service = [
             outage(assessment, service),
@@ -91,6 +93,33 @@ fn failing_checks(node: &Node<'_>) -> Option<Draft> {
         let next_step = format!("Read the check's error in the log of node {label}.");
         Draft::problem(Cause::CheckFailing, summary, next_step).on([node.id])
     })
+}
+
+/// While a service has no data, such a backup may be that service's, under a wrong name.
+fn unclaimed_backups(assessment: &Assessment<'_>, node: &Node<'_>) -> Option<Draft> {
+    let files = list(node.report?.unclaimed_backups.iter().map(|name| format!("`{name}{BACKUP_FILE}`")));
+    if files.is_empty() {
+        return None;
+    }
+    let label = node.label();
+    let summary = format!("node {label} has not restored {files}, because it runs no service of such a name");
+    let empty = Vec::from_iter(assessment.services.iter().filter(|service| service.members.is_empty()));
+    if empty.is_empty() {
+        let next_step = format!(
+            "Start the service, or move the file out of the folder `restore` and restart node {label}."
+        );
+        return Some(Draft::warning(Cause::BackupUnclaimed, summary, next_step).on([node.id]));
+    }
+    let summary = format!("{summary}, and no node has data of {SERVICES}");
+    let next_step = format!(
+        "Do not run `quorate-admin init`. In the folder `restore` of node {label}, name each file after its service, or move \
+         it away if it is not needed. Then restart that node."
+    );
+    let mut draft = Draft::problem(Cause::BackupUnclaimed, summary, next_step).on([node.id]);
+    for service in empty {
+        draft = draft.of(service.name);
+    }
+    Some(draft)
 }
 
 fn failed_node(label: &str, error: &LastError) -> Draft {
