@@ -54,7 +54,7 @@ pub fn main() -> ExitCode {
     match block_on(run(cli)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {error}");
+            eprintln!("error: {}", crate::with_causes(&*error));
             ExitCode::FAILURE
         }
     }

@@ -22,5 +22,11 @@ pub use cli::main;
 
 type Result<T = ()> = std::result::Result<T, quorate_cqrs::BoxError>;
 
+/// An error and its causes, in one line.
+fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
+    let chain = std::iter::successors(Some(error), |error| (*error).source());
+    Vec::from_iter(chain.map(ToString::to_string)).join(": ")
+}
+
 /// The limit on each wait. It is long enough for a JetStream leader election on a busy machine.
 const PATIENCE: std::time::Duration = std::time::Duration::from_secs(90);

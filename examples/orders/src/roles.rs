@@ -44,7 +44,7 @@ pub(crate) async fn run(storage: &Storage, roles: &[Role]) -> Result {
         }
         Ok(tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await.map(drop)?)
     };
-    let input = input.map(|result| result.map_err(|error| error.to_string())).shared();
+    let input = input.map(|result| result.map_err(|error| crate::with_causes(&*error))).shared();
     let payments = async {
         if roles.contains(&Role::Payments) {
             payments::run(&store, &queue, &storage.database("payments").await?, input.clone()).await?;

@@ -69,7 +69,7 @@ pub fn config(node: u64, mut seed: Seed, range_bytes: u64, dead_after: Duration)
     (hot_spots.split_bytes, hot_spots.merge_bytes) = (range_bytes, range_bytes / 4);
     (hot_spots.window, hot_spots.sustain, hot_spots.cooldown) = (second / 2, second, second / 2);
     hot_spots.merge_after = Some(second);
-    // The directories of release 0.1.1 number their groups from 0.
+    // This example's older directories number their groups from 0.
     (config.executor.concurrency_max, config.remote_admin, config.first_group) = (8, true, 0);
     config
 }

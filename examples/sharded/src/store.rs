@@ -68,7 +68,7 @@ impl Shard for Store {
         self.entries.iter().map(|(key, value)| (key, (key.len() + value.len()) as u64))
     }
 
-    // Only this example needs it, to open the directories of release 0.1.1.
+    // Only this example needs it, to open its older directories, whose data is in bincode.
     const RELEASED: Option<Released<Self>> = Some(Released {
         state: |entries| Self { entries: entries.into_iter().collect() },
         write: |writes| writes,
