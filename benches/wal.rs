@@ -145,7 +145,7 @@ fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-const PEERS: [&str; 2] = ["okaywal-0.3.1", "redb-4.6.0"];
+const PEERS: [&str; 2] = ["okaywal-0.3.1", "redb-5.0.1"];
 const RECORD: usize = 256;
 const WARM_UP: usize = 400;
 const SEGMENT: u32 = 64 << 20;

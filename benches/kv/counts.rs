@@ -19,21 +19,18 @@ use tokio::runtime::Builder;
 
 use self::workload::{Allocated, Size, Work, count};
 
-/// Each with whether its client batches.
-const ROWS: [(&str, Work, bool); 6] = [
-    ("kv/put/redb", Work::PutOnDisk, false),
-    ("kv/put/memory", Work::PutInMemory, false),
-    ("kv/get/redb", Work::Get, false),
-    ("kv/batched_put/redb", Work::PutOnDisk, true),
-    ("kv/batched_get/redb", Work::Get, true),
-    ("raft/typed_write", Work::TypedWrite, false),
+const ROWS: [(&str, Work); 4] = [
+    ("kv/put/redb", Work::PutOnDisk),
+    ("kv/put/memory", Work::PutInMemory),
+    ("kv/get/redb", Work::Get),
+    ("raft/typed_write", Work::TypedWrite),
 ];
 
 fn main() {
     let history_bytes = setting("HISTORY_BYTES", Limits::default().history_bytes_max);
     let (keys, calls) = (setting("KEYS", 50_000), setting("CALLS", 32_768));
-    for (row, work, is_batching) in ROWS {
-        let size = Size { keys, history_bytes, calls, is_batching };
+    for (row, work) in ROWS {
+        let size = Size { keys, history_bytes, calls };
         let name = |figure| format!("counts/{row}/{figure}");
         let runtime = || Builder::new_current_thread().enable_all().build().expect("a runtime");
         match role() {

@@ -1,7 +1,6 @@
 //! Many watches and leases through three leader kills, on a fresh cluster in each turn.
 
 pub(crate) mod etcd;
-mod etcd_messages;
 mod ours;
 mod tally;
 

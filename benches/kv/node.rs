@@ -1,6 +1,7 @@
 //! The README's node beside etcd. A turn of puts spans several flushes of the store.
 
 mod processes;
+pub(crate) mod services;
 
 use std::time::Duration;
 
@@ -9,7 +10,8 @@ use quorate_kv::Kv;
 use tokio::runtime::Runtime;
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::processes::{Nodes, ROLE, Service, disk_mib, serve};
+pub(crate) use self::processes::{ADMIN_ROLE, Nodes, ROLE, disk_mib, serve};
+pub(crate) use self::services::Service;
 use crate::Etcd;
 use crate::failover::etcd::Members;
 use crate::failover::{self, Cluster, healthy_leader};
@@ -24,9 +26,6 @@ pub(crate) fn run(runtime: &Runtime) {
     }
     if selected("kv/node/embedded") {
         measure_embedded();
-    }
-    if selected("kv/node/batching") {
-        compare_batching(runtime);
     }
     if selected("kv/node/small") {
         runtime.block_on(measure_small_store());
@@ -166,24 +165,6 @@ fn measure_embedded() {
     let [turns] = alternate(5, [&mut || runtime.block_on(turn(&clients))]);
     for Figure { name, unit, of, .. } in FIGURES {
         measure(&format!("kv/node/embedded/{name}"), median(turns.iter().map(of)), unit);
-    }
-}
-
-fn compare_batching(runtime: &Runtime) {
-    let nodes = Nodes::start();
-    let (plain, batching) = runtime.block_on(async {
-        healthy_leader(&nodes).await;
-        let batching = nodes.connect(0).with_batching().await.expect("a new cluster takes batches");
-        (vec![nodes.connect(0); CLIENTS], vec![batching; CLIENTS])
-    });
-    runtime.block_on(fill(&batching));
-    for (name, operation, time) in
-        [("puts", Operation::Put, turn_time() / 3), ("gets", Operation::Get, turn_time() / 10)]
-    {
-        let rate = |clients: &[Kv]| runtime.block_on(measure_load(clients, operation, time)).per_second;
-        let [ours, peer] = alternate(5, [&mut || rate(&plain), &mut || rate(&batching)]).map(median);
-        let name = &format!("kv/node/batching/plain_{name}");
-        println!("{}", Row { name, ours, peer, peer_name: "batched", unit: "ops/s", better: Better::Higher });
     }
 }
 

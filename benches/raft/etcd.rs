@@ -51,6 +51,10 @@ impl Etcd {
 /// Starts member `at`, or restarts it on its data. The first three addresses are for peers, the others for
 /// clients.
 pub(crate) fn start_member(at: usize, addresses: &[SocketAddr; 6], directory: &Path) -> Process {
+    Process::start(&mut member_command(at, addresses, directory))
+}
+
+pub(crate) fn member_command(at: usize, addresses: &[SocketAddr; 6], directory: &Path) -> Command {
     let (peers, servers) = addresses.split_at(3);
     let members = format!("n0=http://{},n1=http://{},n2=http://{}", peers[0], peers[1], peers[2]);
     let name = format!("n{at}");
@@ -61,7 +65,8 @@ pub(crate) fn start_member(at: usize, addresses: &[SocketAddr; 6], directory: &P
     command.args(["--listen-client-urls", &server, "--advertise-client-urls", &server]);
     // etcd keeps each revision, and refuses writes beyond its quota, which is 2 GiB by default.
     command.args(["--quota-backend-bytes", &(8u64 << 30).to_string()]);
-    Process::start(command.arg("--data-dir").arg(directory.join(name)))
+    command.arg("--data-dir").arg(directory.join(name));
+    command
 }
 
 pub(crate) async fn leads(server: SocketAddr) -> Result<bool, Box<dyn Error>> {

@@ -21,13 +21,13 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
-use super::etcd_messages::{
+use super::tally::Tally;
+use super::{Client, Cluster, DOWNTIME, TTL, Versions};
+use crate::etcd::{Connection, leads, member_command, start_member};
+use crate::etcd_messages::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseResponse, PutRequest, RangeRequest, RangeResponse,
     WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use super::tally::Tally;
-use super::{Client, Cluster, DOWNTIME, TTL, Versions};
-use crate::etcd::{Connection, leads, start_member};
 
 pub(crate) struct Members {
     /// Three for the peers, then three for clients.
@@ -44,6 +44,23 @@ impl Members {
 
     pub(crate) fn directory_of(&self, member: usize) -> PathBuf {
         self.directory.path().join(format!("n{member}"))
+    }
+
+    pub(crate) fn peer_url(&self, member: usize) -> String {
+        format!("http://{}", self.addresses[member])
+    }
+
+    /// Sends SIGKILL to a member, and deletes its data. Call [`Self::join`] next.
+    pub(crate) fn erase(&mut self, member: usize) {
+        drop(self.processes.remove(member));
+        std::fs::remove_dir_all(self.directory_of(member)).expect("the member has a directory");
+    }
+
+    /// Starts an erased member, which the cluster has added again.
+    pub(crate) fn join(&mut self, member: usize) {
+        let mut command = member_command(member, &self.addresses, self.directory.path());
+        command.args(["--initial-cluster-state", "existing"]);
+        self.processes.insert(member, Process::start(&mut command));
     }
 
     /// Sends SIGKILL to all members, and starts them again at once.
@@ -120,8 +137,8 @@ impl Client for Failover {
         let (started, has_started) = oneshot::channel();
         let watches = Vec::from_iter(keys.into_iter().zip(1..).map(|(key, watch_id)| WatchCreateRequest {
             key,
-            start_revision: 0,
             watch_id,
+            ..WatchCreateRequest::default()
         }));
         let (client, mut watches) =
             (self.clone(), Watches { watches, started: Some(started), tally: tally.clone() });
@@ -240,7 +257,7 @@ async fn keep_alive(member: Connection, id: i64) -> Option<()> {
     Some(())
 }
 
-async fn open<R: Message + Default + 'static, Q: Message + 'static>(
+pub(crate) async fn open<R: Message + Default + 'static, Q: Message + 'static>(
     Connection(mut grpc): Connection,
     method: &'static str,
     requests: impl Stream<Item = Q> + Send + 'static,

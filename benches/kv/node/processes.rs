@@ -1,24 +1,19 @@
 //! Three processes of the README's node: a `Cluster` with TLS, one store and default settings.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
 
 use quorate::cluster::{self, Config};
 use quorate::replication::quorum::keyspace::LastWriter;
-use quorate::replication::quorum::{Keyspace, KeyspaceId};
 use quorate_benches::process::{self, Process};
 use quorate_benches::this_program;
 use quorate_kv::{Kv, Member};
 use tempfile::TempDir;
 
+use super::services::{self, KEYSPACE, Service};
 use crate::failover::{Cluster, DOWNTIME};
-
-/// The store that the nodes run.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Service {
-    Kv,
-    Leaderless,
-}
 
 pub(crate) struct Nodes {
     service: Service,
@@ -29,7 +24,7 @@ pub(crate) struct Nodes {
 }
 
 impl Nodes {
-    fn unstarted(service: Service) -> Self {
+    pub(crate) fn unstarted(service: Service) -> Self {
         let addresses = process::free_addresses::<3>().map(|address| address.to_string());
         Self {
             service,
@@ -50,16 +45,52 @@ impl Nodes {
         self.client().quorum().expect("a valid seed").last_writer(KEYSPACE)
     }
 
-    fn client(&self) -> cluster::Client {
+    pub(crate) fn client(&self) -> cluster::Client {
         cluster::Client::new(NAME, self.addresses.join(","), SECRET).expect("valid settings")
     }
 
-    /// Runs node 0 in this process, on the current runtime, and makes it the leader.
-    pub(super) async fn embedded() -> (Self, cluster::Cluster, Member) {
-        let mut nodes = Self::unstarted(Service::Kv);
+    /// The `quorate-admin` program, with the settings of this cluster.
+    pub(crate) fn admin(&self) -> Command {
+        let mut command = this_program(ADMIN_ROLE);
+        command.env("QUORATE_CLUSTER_NAME", NAME).env("QUORATE_SECRET", SECRET);
+        command.env("QUORATE_SEED_ADDRESS", self.addresses.join(",")).current_dir(&self.directory);
+        command
+    }
+
+    pub(crate) fn address(&self, node: usize) -> &str {
+        &self.addresses[node]
+    }
+
+    pub(crate) fn directory_of(&self, node: usize) -> PathBuf {
+        self.directory.path().join(node.to_string())
+    }
+
+    /// Waits until `Cluster::ready` has returned in each child process.
+    pub(crate) async fn ready(&self) {
+        let children = (0..3).filter(|node| self.processes[*node].is_some());
+        let wait = async {
+            for node in children {
+                while !self.directory.path().join(ready_file(node)).exists() {
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
+            }
+        };
+        let waited = tokio::time::timeout(Duration::from_secs(300), wait).await;
+        waited.expect("the nodes become ready");
+    }
+
+    /// Runs node 0 in this process, on the current runtime. The caller starts the service on it.
+    pub(crate) async fn embedded_service(service: Service) -> (Self, cluster::Cluster) {
+        let mut nodes = Self::unstarted(service);
         nodes.spawn(1);
         nodes.spawn(2);
         let cluster = start(0, &nodes.addresses.join(","), nodes.directory.path()).await;
+        (nodes, cluster)
+    }
+
+    /// Runs node 0 of [`Service::Kv`] in this process, and makes it the leader.
+    pub(crate) async fn embedded() -> (Self, cluster::Cluster, Member) {
+        let (nodes, cluster) = Self::embedded_service(Service::Kv).await;
         let member = cluster.kv("kv").await.expect("the store starts");
         crate::failover::healthy_leader(&nodes).await;
         member.node().transfer_leadership(member.node().id()).await.expect("the node takes over");
@@ -68,7 +99,7 @@ impl Nodes {
 
     /// The disk space of those files of a node whose names end with `suffix`.
     pub(crate) fn disk_mib(&self, node: usize, suffix: &str) -> f64 {
-        disk_mib(&self.directory.path().join(node.to_string()), suffix)
+        disk_mib(&self.directory_of(node), suffix)
     }
 
     /// Sends SIGKILL to all nodes, and starts them again at once.
@@ -79,7 +110,15 @@ impl Nodes {
         }
     }
 
-    fn spawn(&mut self, node: usize) {
+    /// Sends SIGKILL to a node, and deletes its data.
+    pub(crate) fn erase(&mut self, node: usize) {
+        self.processes[node] = None;
+        std::fs::remove_dir_all(self.directory_of(node)).expect("the node has a directory");
+    }
+
+    pub(crate) fn spawn(&mut self, node: usize) {
+        // Only an earlier process of this node has left the file.
+        let _ = std::fs::remove_file(self.directory.path().join(ready_file(node)));
         let mut command =
             this_program(&format!("{ROLE} {:?} {node} {}", self.service, self.addresses.join(",")));
         self.processes[node] = Some(Process::start(command.current_dir(&self.directory)));
@@ -123,15 +162,17 @@ pub(crate) fn serve(role: &str) {
         panic!("the role has four parts")
     };
     quorate_benches::runtime().block_on(async {
-        let cluster = start(node.parse().expect("a number"), seed, Path::new(".")).await;
-        // The cluster keeps its services running.
-        if service == format!("{:?}", Service::Kv) {
-            cluster.kv("kv").await.expect("the store starts");
-        } else {
-            cluster.quorum("quorum", [(KEYSPACE, Keyspace::LAST_WRITER)]).await.expect("the store starts");
-        }
+        let node = node.parse().expect("a number");
+        let cluster = start(node, seed, Path::new(".")).await;
+        services::start(&cluster, service).await.expect("the service starts");
+        cluster.ready().await.expect("the node runs");
+        std::fs::write(ready_file(node), "").expect("the directory is writable");
         cluster.run().await.expect("the node runs");
     });
+}
+
+fn ready_file(node: usize) -> String {
+    format!("{node}.ready")
 }
 
 async fn start(node: usize, seed: &str, directory: &Path) -> cluster::Cluster {
@@ -161,7 +202,7 @@ fn file_bytes(directory: &Path, suffix: &str) -> u64 {
 }
 
 pub(crate) const ROLE: &str = "node";
-const KEYSPACE: KeyspaceId = KeyspaceId::new(1);
+pub(crate) const ADMIN_ROLE: &str = "admin";
 const NAME: &str = "benchmark";
 /// The nodes listen only on loopback.
 const SECRET: &str = "000102030405060708090a0b0c0d0e0f";
