@@ -1,4 +1,4 @@
-"""Finds the links, anchors and examples of Markdown pages."""
+"""Finds the links and examples of Markdown pages."""
 
 import re
 import sys
@@ -8,8 +8,6 @@ from pathlib import Path
 TARGET = re.compile(r'(?:\]\(|^\[[^\]^]+\]: +|\b(?:src|href)=")([^\s)"]+)', re.M)
 CODE = re.compile(r"(`+)(?:[^\n]|\n(?!\n))+?\1")
 FENCED = re.compile(r"^ *```.*?^ *```$", re.M | re.S)
-# The target that the Rust side gives to a label whose file rustdoc does not render.
-REPOSITORY = "#repository"
 
 
 def prose(page: Path) -> str:
@@ -42,13 +40,6 @@ def first_example(readme: Path) -> tuple[str, str]:
     return install[1], code[1]
 
 
-def anchors(page: Path) -> set[str]:
-    found: set[str] = set()
-    for heading in re.findall(r"^#+ (.+)$", prose(page), re.M):
-        slug = re.sub(r"\]\(.*?\)|[^\w -]", "", heading.lower()).replace(" ", "-")
-        anchor, repeats = slug, 0
-        while anchor in found:
-            repeats += 1
-            anchor = f"{slug}-{repeats}"
-        found.add(anchor)
-    return found
+def programs(readme: Path) -> list[str]:
+    """A README's examples that have a `main`."""
+    return [code for code in re.findall(r"^```rust\S*\n(.*?)^```$", readme.read_text(), re.M | re.S) if "fn main(" in code]

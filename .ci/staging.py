@@ -6,7 +6,7 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from pages import REPOSITORY, links
+from pages import links
 from workspace import ROOT
 
 GUIDE = ROOT / "docs/guide"
@@ -62,11 +62,6 @@ def with_registry_installs(text: str) -> str:
     return CHECKOUT_SENTENCE.sub("", text)
 
 
-def without_repository_labels(text: str) -> str:
-    """Leaves these labels to the page's own definitions, which are URLs now. Each line keeps its number, for the messages of panics."""
-    return re.sub(rf" ?\[[^\[\]\n]+\]: +{REPOSITORY}\b", "", text)
-
-
 def crate_manifest(text: str, source: Source) -> str:
     """Adds the repository, and takes out the tests. Many need a crate that is not published, or that is published later."""
     text = text.replace("[package]\n", f'[package]\nrepository = "{source.repository}"\n', 1)
@@ -93,8 +88,6 @@ def stage_file(file: Path, copy: Path, source: Source) -> None:
     copy.parent.mkdir(parents=True, exist_ok=True)
     if file.suffix == ".md":
         copy.write_text(with_absolute_links(with_registry_installs(file.read_text()), file.resolve(), source))
-    elif file.suffix == ".rs":
-        copy.write_text(without_repository_labels(file.read_text()))
     elif file.name == "Cargo.toml":
         copy.write_text(crate_manifest(file.read_text(), source))
     else:
