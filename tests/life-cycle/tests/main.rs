@@ -49,8 +49,8 @@ fn random_events(seed: u64) -> Vec<Event> {
     (0..EVENTS_FOR_EACH_SEED).map(|_| events::ALL[rng.index(events::ALL.len())]).collect()
 }
 
-/// Runs one event on a cluster that starts with `nodes` nodes. An unoptimised build takes only the first of
-/// the seeds.
+/// Runs one event on a cluster that starts with `nodes` nodes. A build with debug assertions takes only the
+/// first of the seeds.
 fn check(nodes: usize, event: Event) {
     let count_max = if cfg!(debug_assertions) { 1 } else { usize::MAX };
     for seed in Seeds::from_env(0..1, "").unwrap().range().take(count_max) {

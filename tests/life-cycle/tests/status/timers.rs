@@ -34,7 +34,7 @@ pub(crate) async fn wait_and_compare(world: &mut World) -> Result {
     compared
 }
 
-/// In an unoptimised build, the heartbeats of the whole wait cost several times as much as an event. So that build
+/// The heartbeats of the whole wait cost several times as much as an event. So a build with debug assertions
 /// stops waiting once the status agrees with the model.
 async fn compare_at_rest(world: &mut World) -> Result {
     let end = Instant::now() + TIMER_MAX;
