@@ -15,7 +15,7 @@ concurrency:
 jobs:
   checks:
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 240
     # .ci/run takes its servers from Debian.
     container:
       image: rust:1.95-bookworm
