@@ -21,6 +21,7 @@ use crate::support::{TTL, expect, expect_no_change, ids, instance, until};
 
 const SERVERS: [(u64, &str); 3] = [(1, "memory:1"), (2, "memory:2"), (3, "memory:3")];
 const WATCHER: NodeId = NodeId::new(10);
+const REGISTRAR: NodeId = NodeId::new(11);
 const SECOND: Duration = Duration::from_secs(1);
 
 struct RegistryServers {
@@ -39,7 +40,7 @@ impl RegistryServers {
     async fn start_with(configure: fn(Client) -> Client) -> Self {
         let network = MemoryNetwork::new(1.into());
         let client = |id| Arc::new(configure(Client::new(Arc::new(network.join(id)), SERVERS).unwrap()));
-        let (watcher, registrar) = (client(WATCHER), client(11.into()));
+        let (watcher, registrar) = (client(WATCHER), client(REGISTRAR));
         let mut cluster =
             Self { network, disks: BTreeMap::new(), servers: BTreeMap::new(), watcher, registrar };
         for id in 1..=3 {
@@ -158,10 +159,11 @@ async fn a_full_restart_keeps_the_live_and_expires_the_dead() {
     expect_no_change(&mut watch, TTL * 3).await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn instances_and_watches_recover_from_a_wiped_registry() {
+/// Wipes a registry that has a live and a dead instance, and keeps one client away from the new one.
+/// Otherwise the jitter of their retries would decide which client returns first.
+async fn wipe_without(late: NodeId) -> (RegistryServers, Watch, Registration) {
     let mut cluster = RegistryServers::start_with(Client::following_another_cluster).await;
-    let (mut watch, _live) = (cluster.watch(), cluster.register("live").await);
+    let (mut watch, live) = (cluster.watch(), cluster.register("live").await);
     cluster.abandon("dead").await;
     expect(&mut watch, &["dead", "live"]).await;
     (1..=3).for_each(|id| cluster.crash(id));
@@ -169,7 +171,29 @@ async fn instances_and_watches_recover_from_a_wiped_registry() {
     for id in 1..=3 {
         cluster.boot(id).await;
     }
+    cluster.network.isolate(late);
+    until(|| watch.error().is_some()).await;
+    (cluster, watch, live)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_that_reaches_a_wiped_registry_after_the_instances_drops_the_dead_at_once() {
+    let (cluster, mut watch, _live) = wipe_without(WATCHER).await;
+    until(|| cluster.servers[&1].status().instances == 1).await;
+    cluster.network.heal_all();
+    until(|| watch.error().is_none()).await;
+    assert_eq!(ids(&watch.current().unwrap()), ["live"]);
     expect(&mut watch, &["live"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_that_reaches_a_wiped_registry_first_drops_the_dead_after_the_grace_period() {
+    let (cluster, mut watch, _live) = wipe_without(REGISTRAR).await;
+    until(|| watch.error().is_none()).await;
+    cluster.network.heal_all();
+    expect_no_change(&mut watch, 29 * SECOND).await;
+    assert_eq!(cluster.servers[&1].status().instances, 1);
+    assert_eq!(ids(&timeout(2 * SECOND, watch.next()).await.unwrap().unwrap()), ["live"]);
 }
 
 #[tokio::test(start_paused = true)]
