@@ -287,6 +287,17 @@ impl World {
         self.load.begin_fault();
     }
 
+    /// Crashes the nodes in turn. A crash can take seconds, during which the others may lack a majority.
+    pub(crate) async fn crash_all(&mut self) {
+        for node in self.nodes() {
+            self.causes.add(node, Cause::NoMajority);
+        }
+        for node in self.nodes() {
+            self.cluster.crash(node).await;
+        }
+        self.causes.clear();
+    }
+
     /// Stops a node with SIGTERM, starts it with a release, and waits until it is ready.
     pub(crate) async fn deploy(&mut self, node: usize, release: Release) -> Result {
         self.drain(node).await;

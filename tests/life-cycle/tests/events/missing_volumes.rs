@@ -23,10 +23,10 @@ fn all_nodes_start_without_their_volumes() {
 
 async fn run(world: &mut World) -> Result {
     world.begin_fault().await;
+    let ids = Vec::from_iter(world.nodes().into_iter().map(|node| world.cluster.node(node).node_id()));
+    world.crash_all().await;
     let mut settings = Vec::new();
-    for node in world.nodes() {
-        let id = world.cluster.node(node).node_id();
-        world.cluster.crash(node).await;
+    for (node, id) in world.nodes().into_iter().zip(ids) {
         let config = world.cluster.config_mut(node);
         settings.push(config.clone());
         config.directory.set_extension("empty");

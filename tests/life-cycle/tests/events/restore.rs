@@ -25,8 +25,8 @@ async fn run(world: &mut World) -> Result {
     // These writes are lost.
     world.run_for(3).await;
     world.begin_fault().await;
+    world.crash_all().await;
     for node in world.nodes() {
-        world.cluster.crash(node).await;
         world.causes.add(node, Cause::Restore);
     }
     world.load.restore(&backup.floors);
