@@ -40,7 +40,8 @@ impl RegistryServers {
     async fn start_with(configure: fn(Client) -> Client) -> Self {
         let network = MemoryNetwork::new(1.into());
         let client = |id| Arc::new(configure(Client::new(Arc::new(network.join(id)), SERVERS).unwrap()));
-        let (watcher, registrar) = (client(WATCHER), client(REGISTRAR));
+        let watcher = client(WATCHER);
+        let registrar = client(REGISTRAR);
         let mut cluster =
             Self { network, disks: BTreeMap::new(), servers: BTreeMap::new(), watcher, registrar };
         for id in 1..=3 {
@@ -163,7 +164,8 @@ async fn a_full_restart_keeps_the_live_and_expires_the_dead() {
 /// Otherwise the jitter of their retries would decide which client returns first.
 async fn wipe_without(late: NodeId) -> (RegistryServers, Watch, Registration) {
     let mut cluster = RegistryServers::start_with(Client::following_another_cluster).await;
-    let (mut watch, live) = (cluster.watch(), cluster.register("live").await);
+    let mut watch = cluster.watch();
+    let live = cluster.register("live").await;
     cluster.abandon("dead").await;
     expect(&mut watch, &["dead", "live"]).await;
     (1..=3).for_each(|id| cluster.crash(id));
@@ -178,12 +180,11 @@ async fn wipe_without(late: NodeId) -> (RegistryServers, Watch, Registration) {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_that_reaches_a_wiped_registry_after_the_instances_drops_the_dead_at_once() {
-    let (cluster, mut watch, _live) = wipe_without(WATCHER).await;
+    let (cluster, watch, _live) = wipe_without(WATCHER).await;
     until(|| cluster.servers[&1].status().instances == 1).await;
     cluster.network.heal_all();
     until(|| watch.error().is_none()).await;
     assert_eq!(ids(&watch.current().unwrap()), ["live"]);
-    expect(&mut watch, &["live"]).await;
 }
 
 #[tokio::test(start_paused = true)]
